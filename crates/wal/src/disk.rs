@@ -11,12 +11,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::segment::write_full;
+
+/// Linux caches a file in units (folios) as large as the writes that created them, and each later write and sync visits
+/// all blocks of its unit. With units of 256 KiB, a small synced write takes about 10 µs longer on ext4.
+const ZEROS_SIZE_BYTES: usize = 16 << 10;
+
 /// An open file. Reads and writes name their offset, so readers and the writer share a handle.
 pub trait DiskFile: Send + Sync {
     /// Reads at most `buffer.len()` bytes; returns 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// May write fewer bytes than requested.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize>;
+    /// Writes zeros that small writes will replace.
+    fn write_zeros(&self, size_bytes: usize, offset: u64) -> io::Result<()> {
+        write_full(self, &vec![0; size_bytes], offset)
+    }
     fn size_bytes(&self) -> io::Result<u64>;
     /// Truncates the file, or extends it with zeros.
     fn set_size_bytes(&self, size_bytes: u64) -> io::Result<()>;
@@ -109,6 +119,13 @@ impl DiskFile for File {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         FileExt::write_at(self, bytes, offset)
+    }
+
+    fn write_zeros(&self, size_bytes: usize, offset: u64) -> io::Result<()> {
+        let zeros = [0; ZEROS_SIZE_BYTES];
+        (0..size_bytes).step_by(zeros.len()).try_for_each(|done| {
+            write_full(self, &zeros[..zeros.len().min(size_bytes - done)], offset + done as u64)
+        })
     }
 
     fn size_bytes(&self) -> io::Result<u64> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::api::Config;
 use crate::disk::{Disk, DiskFile};
 use crate::planted::{self, Bug};
-use crate::segment::{self, write_full};
+use crate::segment;
 
 const SPARES_MAX: usize = 2;
 
@@ -125,7 +125,7 @@ impl Spares {
             return Ok(false);
         }
         let slice = slice_bytes.min(size_bytes.saturating_sub(*filled_bytes));
-        match write_full(file, &vec![0; slice as usize], *filled_bytes) {
+        match file.write_zeros(slice as usize, *filled_bytes) {
             Ok(()) => {}
             Err(error) if can_wait(&error) => {
                 tracing::warn!("the disk is full, no log space is prepared ahead");

@@ -304,7 +304,7 @@ impl Writer {
         active.position += size_bytes;
         active.filled_bytes = active.filled_bytes.max(active.position);
         self.marked = false;
-        self.fill_debt_bytes += 2 * size_bytes;
+        self.add_fill_debt(size_bytes);
         self.batch.bytes.clear();
         self.batch.bytes.shrink_to(2 * BATCH_SIZE_BYTES_MAX);
         if !acknowledged_early {

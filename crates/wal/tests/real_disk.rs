@@ -8,7 +8,9 @@ use std::io;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
-use wal::{Config, Damage, Done, Entry, Identity, OpenError, RealDisk, Recovered, Wal, open};
+use wal::{
+    Config, Damage, DiskFile, Done, Entry, Identity, OpenError, RealDisk, Recovered, Wal, open, open_inline,
+};
 
 fn config(directory: &tempfile::TempDir) -> Config {
     let mut config = Config::new(directory.path().join("member").join("wal"));
@@ -128,4 +130,38 @@ fn an_idle_log_marks_itself_and_prepares_space_ahead() {
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
     assert_eq!((wal.metrics().batches, prepared()), (2, 2));
+}
+
+#[test]
+fn zeros_replace_exactly_their_range() {
+    for size_bytes in [0, 1, 16 << 10, 40_000] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut content = vec![1; 50_000];
+        std::fs::write(&file, &content).unwrap();
+        file.as_file().write_zeros(size_bytes, 7).unwrap();
+        content[7..7 + size_bytes].fill(0);
+        assert!(std::fs::read(&file).unwrap() == content, "{size_bytes} zeros");
+    }
+}
+
+/// The writer has no idle time here, as under load.
+#[test]
+fn large_batches_get_no_zeros_ahead_and_purged_files_still_go() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = Config { segment_size_bytes: 4 << 20, ..config(&directory) };
+    let (wal, mut owner, _) = open_inline(config.clone(), RealDisk::new()).unwrap();
+    let large = |index| Entry { payload: Bytes::from(vec![index as u8; 500_000]), ..entry(index) };
+    let size_bytes = || -> u64 {
+        std::fs::read_dir(&config.dir).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum()
+    };
+    for index in 1..=60 {
+        wal.append(vec![large(index)], Box::new(Result::unwrap));
+        wal.purge(index - 1, Bytes::new(), Box::new(Result::unwrap));
+        owner.work();
+        assert!(size_bytes() < (index * 500_000 + 100_000).min(13 << 20), "{} at {index}", size_bytes());
+    }
+    drop(owner);
+    let (wal, recovered) = open(config, RealDisk::new()).unwrap();
+    assert_eq!(recovered.damage, Damage::None);
+    assert!(wal.read(60..61, u64::MAX).unwrap() == [large(60)]);
 }

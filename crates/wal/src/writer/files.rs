@@ -18,6 +18,8 @@ const FILL_SLICE_BYTES_MAX: u64 = 256 << 10;
 const FILL_AHEAD_BYTES_MAX: u64 = 8 << 20;
 /// A segment with few records gets less: a member that starts needs the disk for other things.
 const FILL_AHEAD_BYTES_MIN: u64 = 1 << 20;
+/// From this size on, a batch would cost a slice of zeros and its sync.
+const LARGE_BATCH_SIZE_BYTES: u64 = FILL_SLICE_BYTES_MAX / 2;
 
 impl Writer {
     /// Continues in a new file; the batch must be empty.
@@ -100,6 +102,16 @@ impl Writer {
     }
 
     /// There is no idle time under load: for each written byte, two bytes are prepared until there is enough space.
+    /// Large batches do not count: their zeros would take longer than the allocation of blocks that they save.
+    pub(super) fn add_fill_debt(&mut self, batch_size_bytes: u64) {
+        if batch_size_bytes < LARGE_BATCH_SIZE_BYTES {
+            self.fill_debt_bytes += 2 * batch_size_bytes;
+        } else if !self.obsolete.is_empty() {
+            // One piece of background work, which recycles a file.
+            self.fill_debt_bytes += self.fill_slice_bytes();
+        }
+    }
+
     pub(super) fn pay_fill_debt(&mut self) {
         let slice = self.fill_slice_bytes();
         while self.fill_debt_bytes >= slice {
