@@ -157,7 +157,7 @@ impl StateFile {
         transaction.commit().map_err(|error| self.wrap(error))?;
         let reader = Reader::new(&self.open, database).map_err(|error| self.wrap(error))?;
         *self.reader.write() = Some(Arc::new(reader));
-        Ok(())
+        self.open.pages.sync_portion().map_err(|source| io_error(&self.path, source))
     }
 
     /// Closes the file when the member stops. Existing views fail from now on.

@@ -12,7 +12,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -277,18 +277,28 @@ pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
 }
 
+/// Pages of the state file are synced in portions of about this size. With 1 MiB, so many syncs delayed the log that
+/// the p99 of 64 busy clients doubled.
+pub(crate) const PORTION_SIZE_BYTES: usize = 4 << 20;
+
 /// The pages of the state file, for redb.
 #[derive(Clone)]
 pub(crate) struct Pages {
     file: Arc<dyn DiskFile>,
     is_cut_off: Arc<AtomicBool>,
+    unsynced_size_bytes: Arc<AtomicUsize>,
     /// The creator of the file syncs it once, at the end.
     is_synced_later: bool,
 }
 
 impl Pages {
     pub(crate) fn new(file: Arc<dyn DiskFile>) -> Pages {
-        Pages { file, is_cut_off: Arc::default(), is_synced_later: false }
+        Pages {
+            file,
+            is_cut_off: Arc::default(),
+            unsynced_size_bytes: Arc::default(),
+            is_synced_later: false,
+        }
     }
 
     /// For a file that nobody reads before its creator has synced and renamed it.
@@ -301,9 +311,20 @@ impl Pages {
         self.is_cut_off.store(true, Ordering::Relaxed);
     }
 
+    /// Syncs if a portion was written since the last sync. The log may be on the same disk, and waits less behind
+    /// several small syncs than behind a large one. Call this between transactions: redb writes the pages of a large
+    /// one twice, and ignores the errors of some calls of `write`.
+    pub(crate) fn sync_portion(&self) -> io::Result<()> {
+        if self.unsynced_size_bytes.load(Ordering::Relaxed) < PORTION_SIZE_BYTES {
+            return Ok(());
+        }
+        // redb does not learn of a failure, and would commit over the lost pages when it closes the file.
+        redb::StorageBackend::sync_data(self).inspect_err(|_| self.cut_off())
+    }
+
     fn file(&self) -> io::Result<&dyn DiskFile> {
         match self.is_cut_off.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("the state file was replaced")),
+            true => Err(io::Error::other("the state file was replaced, or its sync failed")),
             false => Ok(&*self.file),
         }
     }
@@ -329,10 +350,12 @@ impl redb::StorageBackend for Pages {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.unsynced_size_bytes.store(0, Ordering::Relaxed);
         if self.is_synced_later { Ok(()) } else { self.file()?.sync_data() }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.unsynced_size_bytes.fetch_add(data.len(), Ordering::Relaxed);
         write_full(self.file()?, data, offset)
     }
 }

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mvcc::{Revision, Row};
 use wal::Disk;
-use wal::sim_disk::crash::{DiskImage, DiskState, Random};
-use wal::sim_disk::{Operation, SimDisk};
+use wal::sim_disk::crash::{DiskImage, DiskState, Pending, Random};
+use wal::sim_disk::{Faults, Operation, SimDisk};
 
-use super::{Position, StateFile};
+use super::{Position, StateFile, StateFileError};
 use crate::raft_types::log_id;
+use crate::surroundings::PORTION_SIZE_BYTES;
 
 const PATH: &str = "data/state.redb";
 const CACHE_SIZE_BYTES: usize = 1 << 20;
@@ -121,4 +122,51 @@ fn a_power_cut_leaves_the_state_file_at_one_transaction() {
     }
     println!("{states} states of {seed} seeds");
     assert!(lost_transactions > states / 4, "crashes lost too little: {lost_transactions} of {states}");
+}
+
+/// Writes several portions in small transactions, none of them durable.
+fn write_much(file: &StateFile) -> Result<(), StateFileError> {
+    let value = Bytes::from(vec![7; 3_900]);
+    let rows: Vec<Row> =
+        (1..=5_000).map(|main| Row::Record(Revision { main, sub: 0 }, value.clone())).collect();
+    rows.chunks(100).try_for_each(|rows| file.write(rows, &Position::default(), false))
+}
+
+#[test]
+fn many_transactions_are_synced_in_portions_of_which_a_power_cut_shows_nothing() {
+    let disk = SimDisk::new();
+    let file = open(&disk).unwrap();
+    disk.trace_from_here();
+    write_much(&file).unwrap();
+    let size = |operation: &Operation| match operation {
+        Operation::Change(Pending::Write { bytes, .. }) => bytes.len(),
+        _ => 0,
+    };
+    let portions: Vec<usize> = disk
+        .trace()
+        .split(|operation| matches!(operation, Operation::SyncFile { .. }))
+        .map(|portion| portion.iter().map(size).sum())
+        .collect();
+    assert!(portions.iter().sum::<usize>() > 4 * PORTION_SIZE_BYTES, "{portions:?}");
+    assert!(portions.iter().all(|size| *size < PORTION_SIZE_BYTES * 3 / 2), "{portions:?}");
+    assert_eq!(check(disk.state().crash(&[]), &[Content::new()], 0), Ok(0));
+}
+
+#[test]
+fn nothing_is_written_after_any_failed_sync() {
+    let disk = SimDisk::new();
+    let file = open(&disk).unwrap();
+    let before = disk.sync_count();
+    write_much(&file).unwrap();
+    for syncs in 0..u32::try_from(disk.sync_count() - before).unwrap() {
+        let disk = SimDisk::new();
+        let file = open(&disk).unwrap();
+        disk.set_faults(Faults { syncs_before_failure: Some(syncs), ..Faults::default() });
+        assert!(write_much(&file).is_err());
+        disk.set_faults(Faults::default());
+        disk.trace_from_here();
+        drop(file);
+        assert_eq!(disk.trace().len(), 0, "after {syncs} syncs");
+        assert_eq!(check(disk.state().crash(&[]), &[Content::new()], 0), Ok(0));
+    }
 }

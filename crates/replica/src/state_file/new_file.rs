@@ -18,6 +18,7 @@ const COMPACT_CACHE_SIZE_BYTES: usize = 64 << 20;
 pub(crate) struct NewStateFile {
     path: PathBuf,
     database: Database,
+    pages: Pages,
     records: Vec<Row>,
 }
 
@@ -38,9 +39,9 @@ impl NewStateFile {
         pages: Pages,
         cache_size_bytes: usize,
     ) -> Result<NewStateFile, StateFileError> {
-        let database = database(path, pages, cache_size_bytes)?;
+        let database = database(path, pages.clone(), cache_size_bytes)?;
         create_tables(&database).map_err(|error| database_error(path, error))?;
-        Ok(NewStateFile { path: path.to_owned(), database, records: Vec::new() })
+        Ok(NewStateFile { path: path.to_owned(), database, pages, records: Vec::new() })
     }
 
     /// Rows must come in the order of a view.
@@ -66,7 +67,8 @@ impl NewStateFile {
         if let Some(position) = position {
             write_position(&transaction, position).map_err(wrap)?;
         }
-        transaction.commit().map_err(|error| wrap(error.into()))
+        transaction.commit().map_err(|error| wrap(error.into()))?;
+        self.pages.sync_portion().map_err(|source| io_error(&path, source))
     }
 }
 

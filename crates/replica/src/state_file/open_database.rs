@@ -21,7 +21,7 @@ use crate::surroundings::Pages;
 pub(super) struct OpenDatabase {
     /// Used by the single writer; `None` after closing.
     pub database: Mutex<Option<Database>>,
-    pages: Pages,
+    pub pages: Pages,
     is_replaced: AtomicBool,
 }
 
