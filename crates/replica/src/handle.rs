@@ -372,7 +372,7 @@ impl Inner {
 
     /// Whether only this member acknowledges writes, and has applied all that were acknowledged before it led.
     /// It applies its own before it acknowledges them, so nothing is missing here.
-    fn decides_alone(&self) -> bool {
+    pub(crate) fn decides_alone(&self) -> bool {
         let leadership = *self.leadership.borrow();
         self.state.applied_term.load(Ordering::Acquire) == leadership.term
             && !self.log.has_peers()

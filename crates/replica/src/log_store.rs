@@ -108,7 +108,12 @@ impl LogStore {
         self.shared.memory.lock().has_peers
     }
 
-    /// The state machine calls this after it has applied everything below `next`.
+    /// The first entry that openraft may still pass to the state machine.
+    pub(crate) fn applied_next(&self) -> u64 {
+        self.shared.applied_next.load(Ordering::Acquire)
+    }
+
+    /// The state machine calls this when everything below `next` is applied, and openraft will not pass it any more.
     pub(crate) fn applied(&self, next: u64) {
         self.shared.applied_next.store(next, Ordering::Release);
     }
@@ -206,7 +211,7 @@ impl LogStore {
             for entry in &batch {
                 memory.push(entry.clone());
             }
-            memory.evict(self.shared.applied_next.load(Ordering::Acquire));
+            memory.evict(self.applied_next());
             (batch, memory.epoch)
         };
         let next = batch.last().map(|entry| entry.index + 1);
@@ -250,10 +255,12 @@ impl LogStore {
 
 impl Shared {
     fn change(&self, change: impl FnOnce(&mut LogMemory)) {
-        let mut memory = self.memory.lock();
-        change(&mut memory);
-        self.stored_next
-            .send_if_modified(|next| std::mem::replace(next, memory.flushed_next) != memory.flushed_next);
+        // `memory` is unlocked before receivers are woken, because they read it next.
+        self.stored_next.send_if_modified(|next| {
+            let mut memory = self.memory.lock();
+            change(&mut memory);
+            std::mem::replace(next, memory.flushed_next) != memory.flushed_next
+        });
     }
 }
 

@@ -1,12 +1,13 @@
 //! Applies committed entries in log order, in memory only.
 //!
 //! Invariants: the position is updated under the same lock as the state. Waiters and watchers are notified after an
-//! entry is readable. An entry or record that cannot be decoded or read stops the member.
+//! entry is readable. An entry or record that cannot be decoded or read stops the member. An entry is applied once,
+//! even if both openraft and alone.rs pass it.
 //! Not here: what commands do (mvcc), the format of snapshots (snapshot.rs).
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -32,6 +33,8 @@ use crate::waiters::{Outcome, Waiters};
 
 /// Limit of entries applied under one lock. Other tasks of the runtime run between batches.
 const BATCH_ENTRIES_MAX: usize = 128;
+/// Pause between checks whether openraft has caught up with the state file.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
 pub(crate) struct StateMachine {
@@ -50,6 +53,8 @@ pub(crate) struct StateMachine {
     /// The highest log version that this member applies.
     pub log_version: u32,
     pub fatal: Fatal,
+    /// An entry may be applied in part, so it must not be tried again. Used under the state's lock.
+    pub has_failed: Arc<AtomicBool>,
 }
 
 type SnapshotOf =
@@ -96,17 +101,38 @@ impl StateMachine {
             let batch = batch.iter().cloned().map(decoded).collect::<io::Result<Vec<_>>>()?;
             self.apply_batch(batch)?;
         }
+        self.log.applied(self.state.applied_next());
         Ok(())
+    }
+
+    /// Applies those of at most `BATCH_ENTRIES_MAX` committed entries that are not applied yet.
+    pub(crate) async fn apply_committed(&mut self, entries: Vec<RaftEntry>) -> io::Result<()> {
+        let next = self.state.applied_next();
+        let new = entries.into_iter().filter(|entry| entry.log_id.index >= next);
+        let batch = new.map(decoded).collect::<io::Result<Vec<_>>>()?;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let commands = batch.iter().filter_map(|entry| match &entry.payload {
+            DecodedPayload::Proposal(proposal) => Some(&proposal.command),
+            DecodedPayload::Blank | DecodedPayload::Membership(_) => None,
+        });
+        self.state.read_ahead(|store| store.records_for(commands)).await;
+        self.apply_batch(batch)
     }
 
     fn apply_batch(&mut self, batch: Vec<Decoded>) -> io::Result<()> {
         let mut outcomes = Vec::new();
-        let mut next = None;
         self.state.change(|core| {
-            for entry in batch {
+            // Stays set after an error or a panic.
+            if self.has_failed.swap(true, Ordering::Relaxed) {
+                return Err(io::Error::other("an earlier entry could not be applied"));
+            }
+            // Another task may have applied entries while this one read ahead.
+            let next = next_index(core.position.applied.as_ref());
+            for entry in batch.into_iter().filter(|entry| entry.log_id.index >= next) {
                 let applied = self.apply_entry(core, &entry)?;
                 core.position.applied = Some(entry.log_id);
-                next = Some(entry.log_id.index + 1);
                 if let (Some(applied), DecodedPayload::Proposal(proposal)) = (applied, &entry.payload)
                     && proposal.member == self.member_id
                 {
@@ -114,11 +140,9 @@ impl StateMachine {
                 }
             }
             self.flusher.nudge(core.store.unflushed_size_bytes());
-            Ok::<(), io::Error>(())
+            self.has_failed.store(false, Ordering::Relaxed);
+            Ok(())
         })?;
-        if let Some(next) = next {
-            self.log.applied(next);
-        }
         if planted::is(Bug::AnswersSwapped) && outcomes.len() > 1 {
             let mut ids: Vec<u64> = outcomes.iter().map(|(id, _)| *id).collect();
             ids.rotate_left(1);
@@ -262,17 +286,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             while batch.len() < BATCH_ENTRIES_MAX {
                 let Some(item) = entries.next().await else { break };
                 let (entry, responder) = item?;
-                batch.push(decoded(entry)?);
+                batch.push(entry);
                 responders.extend(responder);
             }
             let last = batch.len() < BATCH_ENTRIES_MAX;
-            if !batch.is_empty() {
-                let commands = batch.iter().filter_map(|entry| match &entry.payload {
-                    DecodedPayload::Proposal(proposal) => Some(&proposal.command),
-                    DecodedPayload::Blank | DecodedPayload::Membership(_) => None,
-                });
-                self.state.read_ahead(|store| store.records_for(commands)).await;
-                self.apply_batch(batch)?;
+            if let Some(next) = batch.last().map(|entry| entry.log_id.index + 1) {
+                self.apply_committed(batch).await?;
+                self.log.applied(next);
             }
             for responder in responders.drain(..) {
                 responder.send(());
@@ -317,6 +337,14 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
 
     /// Builds nothing: the state file at its applied index is the snapshot.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf, io::Error> {
-        self.current_snapshot()?.ok_or_else(|| io::Error::other("nothing is applied yet"))
+        loop {
+            let snapshot =
+                self.current_snapshot()?.ok_or_else(|| io::Error::other("nothing is applied yet"))?;
+            // The file can be ahead of openraft for a moment (alone.rs), which would then purge entries that it needs.
+            if next_index(snapshot.meta.last_log_id.as_ref()) <= self.log.applied_next() {
+                return Ok(snapshot);
+            }
+            tokio::time::sleep(SNAPSHOT_PAUSE).await;
+        }
     }
 }

@@ -22,7 +22,7 @@ use crate::propose::{ForwardTask, Forwarder};
 use crate::quarantine::{self, MinTerm, Voting};
 use crate::read_index::{ReadIndex, Rounds};
 use crate::surroundings::Listener;
-use crate::{Raft, corruption, damage, log_version, purge, snapshot, watchdog};
+use crate::{Raft, alone, corruption, damage, log_version, purge, snapshot, watchdog};
 
 fn raft_config(config: &Config, quarantined: bool) -> Result<Arc<openraft::Config>, StartError> {
     let heartbeat = config.heartbeat_interval_ms;
@@ -104,7 +104,7 @@ pub(super) async fn wire(
         surroundings,
     };
     let raft_config = raft_config(&config, is_quarantined)?;
-    let raft = Raft::new(identity.member_id, raft_config, network, log.clone(), machine)
+    let raft = Raft::new(identity.member_id, raft_config, network, log.clone(), machine.clone())
         .await
         .map_err(|error| StartError::Raft(error.to_string()))?;
 
@@ -166,6 +166,7 @@ pub(super) async fn wire(
         tokio::spawn(peers::server::serve(inner.clone(), listener, shutdown.clone()));
     }
     tokio::spawn(inner.clone().expire_leases(shutdown.clone()));
+    tokio::spawn(alone::run(inner.clone(), machine, shutdown.clone()));
     tokio::spawn(purge::run(inner.clone(), shutdown.clone()));
     tokio::spawn(peers::meter::probe(inner.clone(), shutdown.clone()));
     tokio::spawn(damage::report(inner.clone(), shutdown.clone()));

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod alone;
 mod corruption;
 mod force;
 mod leases;
@@ -15,4 +16,5 @@ mod slow_disk;
 mod upgrade;
 mod writes;
 
+mod gate;
 mod rig;

@@ -28,7 +28,7 @@ pub(crate) async fn join(cluster: &Cluster, port: u16, name: &str) -> Node {
 }
 
 /// The leader may not know the learner's progress yet.
-async fn promoted(handle: &Handle, id: u64) -> Vec<Member> {
+pub(crate) async fn promoted(handle: &Handle, id: u64) -> Vec<Member> {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     loop {
         match handle.promote_member(id).await {
