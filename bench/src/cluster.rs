@@ -86,24 +86,36 @@ struct Member {
 struct Launch {
     program: PathBuf,
     arguments: Vec<String>,
+    data: PathBuf,
     log: PathBuf,
+    /// Holds `data` after `Cluster::set_apart`.
+    apart: Option<TempDir>,
 }
 
 impl Launch {
     fn start(&self) -> anyhow::Result<Process> {
-        let mut command = command(&self.program);
-        command.args(&self.arguments);
+        let mut command = match self.apart {
+            None => command(&self.program),
+            Some(_) => {
+                let mut chrt = command(Path::new("chrt"));
+                chrt.args(["--idle", "0"]).arg(&self.program);
+                chrt
+            }
+        };
+        command.args(&self.arguments).arg("--data-dir").arg(&self.data);
         Process::start(command, self.log.clone())
     }
+}
+
+fn directory_in(parent: &Path) -> anyhow::Result<TempDir> {
+    let directory = tempfile::Builder::new().prefix("bench-").tempdir_in(parent);
+    directory.with_context(|| format!("making a data directory in {}", parent.display()))
 }
 
 impl Cluster {
     /// Starts `members` fresh members below `data` and waits until each of them answers a linearizable read.
     pub(crate) async fn start(system: &System, members: usize, data: &Path) -> anyhow::Result<Cluster> {
-        let directory = tempfile::Builder::new()
-            .prefix("bench-")
-            .tempdir_in(data)
-            .with_context(|| format!("making a data directory in {}", data.display()))?;
+        let directory = directory_in(data)?;
         let addresses = free_addresses(members * 2)?;
         let (clients, peers) = addresses.split_at(members);
         let initial_cluster: Vec<String> =
@@ -115,7 +127,6 @@ impl Cluster {
             let home = cluster._directory.path();
             let flags = [
                 format!("--name=m{index}"),
-                format!("--data-dir={}", home.join(format!("m{index}")).display()),
                 format!("--listen-client-urls=http://{client}"),
                 format!("--advertise-client-urls=http://{client}"),
                 format!("--listen-peer-urls=http://{peer}"),
@@ -127,7 +138,9 @@ impl Cluster {
             let launch = Launch {
                 program: system.program.clone(),
                 arguments: system.arguments.iter().map(|word| (*word).to_owned()).chain(flags).collect(),
+                data: home.join(format!("m{index}")),
                 log: home.join(format!("m{index}.log")),
+                apart: None,
             };
             let process = launch.start()?;
             cluster.members.push(Member { process, launch, client_address: *client, is_stopped: false });
@@ -151,6 +164,17 @@ impl Cluster {
     pub(crate) fn stop(&mut self, member: usize) {
         self.members[member].process.kill();
         self.members[member].is_stopped = true;
+    }
+
+    /// Makes a stopped member resemble one on another machine: its data move below `disk`, and it will get only CPU
+    /// time that no other process wants.
+    pub(crate) fn set_apart(&mut self, member: usize, disk: &Path) -> anyhow::Result<()> {
+        let launch = &mut self.members[member].launch;
+        let data = launch.apart.insert(directory_in(disk)?).path().join("member");
+        let moved = command(Path::new("mv")).arg("--").arg(&launch.data).arg(&data).status();
+        ensure!(moved.context("running mv")?.success(), "cannot move the data to {}", data.display());
+        launch.data = data;
+        Ok(())
     }
 
     /// Starts a stopped member and waits until it has caught up with the others.

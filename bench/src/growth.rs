@@ -20,7 +20,6 @@ use crate::cluster::{Cluster, System};
 use crate::load;
 use crate::plot::{self, Line, Panel};
 use crate::report;
-use crate::requests::KEYS as KEYS_MAX;
 use crate::store::Stores;
 use crate::table::Table;
 use crate::watches::{Watches, of_key};
@@ -29,6 +28,8 @@ use crate::watches::{Watches, of_key};
 const CLIENTS: u64 = 16;
 /// Where the number of keys does not grow.
 const KEYS: u64 = 256;
+/// So many keys fit into the default quota.
+const KEYS_MAX: u64 = 5_000_000;
 /// Where the values do not grow.
 const VALUE_SIZE_BYTES: usize = 256;
 /// Large values are written less often.

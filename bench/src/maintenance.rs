@@ -7,9 +7,9 @@
 mod puts;
 mod work;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 
 use crate::cluster::{Cluster, System};
@@ -47,6 +47,11 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..=100 * KEYS))]
     behind: u64,
 
+    /// A directory on another disk, or in memory. At the end, a member catches up there with the lowest CPU priority,
+    /// which shows the cost for the other members alone
+    #[arg(long, value_name = "DIRECTORY")]
+    apart: Option<PathBuf>,
+
     /// Leases that are granted
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=KEYS))]
     leases: u64,
@@ -58,6 +63,9 @@ pub(crate) struct Options {
 
 #[expect(clippy::print_stdout, reason = "the command's answer")]
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
+    if let Some(apart) = &options.apart {
+        ensure!(apart.is_dir(), "--apart: {} is not a directory", apart.display());
+    }
     let (systems, data, machine) = options.stores.find()?;
     let mut results = Vec::new();
     for system in &systems {
@@ -67,7 +75,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let mut table =
         Table::new(&["beside the puts", "system", "took s", "puts", "p50 ms", "p99 ms", "max ms", "failed"]);
     let (mut failures, mut failed_puts) = (Vec::new(), Vec::new());
-    for (place, work) in Work::ALL.into_iter().enumerate() {
+    for (place, work) in Work::of(&options).enumerate() {
         for (system, rows) in systems.iter().zip(&results) {
             let Some(row) = rows.get(place) else { continue };
             let name = work.name(&options);
@@ -113,7 +121,7 @@ async fn measure(options: &Options, system: &System, data: &Path) -> Vec<anyhow:
         Err(error) => return vec![Err(error)],
     };
     let mut rows = Vec::new();
-    for work in Work::ALL {
+    for work in Work::of(options) {
         let mut row = work.measure(options, &mut cluster).await;
         if row.is_err()
             && let Err(ended) = cluster.check_running()

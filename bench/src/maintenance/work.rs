@@ -27,6 +27,8 @@ const WRITERS: u64 = 256;
 const LONG: Duration = Duration::from_secs(3600);
 /// Least time to grant the leases that expire, and to write their keys.
 const GRANT_MIN: Duration = Duration::from_secs(4);
+/// Time for the running members to sync what a stopped one has missed, which is not part of catching up.
+const SETTLE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +40,7 @@ pub(crate) enum Work {
     CatchUp,
     Leases,
     Expiry,
+    CatchUpApart,
 }
 
 pub(crate) struct Row {
@@ -46,7 +49,7 @@ pub(crate) struct Row {
 }
 
 impl Work {
-    pub(crate) const ALL: [Work; 7] = [
+    const ALWAYS: [Work; 7] = [
         Work::Nothing,
         Work::Compaction,
         Work::Defragmentation,
@@ -56,6 +59,12 @@ impl Work {
         Work::Expiry,
     ];
 
+    /// The work of a run, in order.
+    pub(crate) fn of(options: &Options) -> impl Iterator<Item = Work> {
+        // Last, because that member stays apart.
+        Work::ALWAYS.into_iter().chain(options.apart.is_some().then_some(Work::CatchUpApart))
+    }
+
     pub(crate) fn name(self, options: &Options) -> String {
         match self {
             Work::Nothing => "nothing".to_owned(),
@@ -63,6 +72,7 @@ impl Work {
             Work::Defragmentation => "defragmentation, member by member".to_owned(),
             Work::Snapshot => "snapshot download".to_owned(),
             Work::CatchUp => format!("a member catches up {} changes", options.behind),
+            Work::CatchUpApart => format!("a member apart catches up {} changes", options.behind),
             Work::Leases => format!("{} leases granted", options.leases),
             Work::Expiry => format!("{} leases with keys expire", options.expiring),
         }
@@ -75,11 +85,15 @@ impl Work {
         match self {
             // Before the baseline, because that should be one of a store with data.
             Work::Nothing => write(&members, options.history, options.keys).await?,
-            Work::CatchUp => {
+            Work::CatchUp | Work::CatchUpApart => {
                 follower = a_follower(cluster).await?;
                 cluster.stop(follower);
+                if let (Work::CatchUpApart, Some(disk)) = (self, &options.apart) {
+                    cluster.set_apart(follower, disk)?;
+                }
                 members.remove(follower);
                 write(&members, options.behind, options.keys).await?;
+                tokio::time::sleep(SETTLE).await;
             }
             Work::Expiry => leases_with_keys(&members, options.expiring).await?,
             Work::Compaction | Work::Defragmentation | Work::Snapshot | Work::Leases => {}
@@ -96,7 +110,7 @@ impl Work {
                     }
                 }
                 Work::Snapshot => download(cluster).await?,
-                Work::CatchUp => cluster.start_again(follower).await?,
+                Work::CatchUp | Work::CatchUpApart => cluster.start_again(follower).await?,
                 Work::Leases => {
                     let load = Load::Grant { until: Instant::now() + LONG };
                     call(&members, load, Keys::InOrder { first: 0 }, options.leases, CLIENTS).await?;
