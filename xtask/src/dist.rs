@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
     /// Build the program twice, and measure in between which code matters. It is smaller in memory and faster then.
-    /// Needs `rustup component add llvm-tools`
+    /// Needs `llvm-profdata` of the compiler's LLVM version, from `rustup component add llvm-tools` or on the PATH
     #[arg(long, conflicts_with = "binary")]
     profile_guided: bool,
     /// Folder for the packages; existing packages in it are replaced

@@ -28,13 +28,15 @@ pub(super) fn plain(root: &Path) -> Result<PathBuf> {
 }
 
 pub(super) fn profile_guided(root: &Path) -> Result<PathBuf> {
-    let host = host()?;
-    let profdata = llvm_profdata(&host)?;
+    let compiler = output(Command::new("rustc").arg("-vV"))?;
+    let host = compiler.lines().find_map(|line| line.strip_prefix("host: "));
+    let host = host.context("rustc does not tell its host")?;
+    let profdata = llvm_profdata(host, llvm_major(&compiler).context("rustc does not tell its LLVM")?)?;
     let target = target_directory(root)?;
     let folder = target.join("profile-guided");
-    let built = |pass: &str| folder.join(pass).join(&host).join("dist/binnacle");
+    let built = |pass: &str| folder.join(pass).join(host).join("dist/binnacle");
 
-    program(root, &folder.join("first"), Some(&host), &["-Cprofile-generate"], &[])?;
+    program(root, &folder.join("first"), Some(host), &["-Cprofile-generate"], &[])?;
     let bench = ["build", "--locked", "--package", "bench", "--target-dir"];
     run(Command::new(crate::cargo()).args(bench).arg(&target).current_dir(root))?;
     let counts = folder.join("counts");
@@ -58,7 +60,7 @@ pub(super) fn profile_guided(root: &Path) -> Result<PathBuf> {
     let order = format!("-Clink-arg=-Wl,--symbol-ordering-file={}", order.display());
     // Inlined functions are in the file, but not in the program.
     let link = [&order, "-Clink-arg=-Wl,--no-warn-symbol-ordering"];
-    program(root, &folder.join("second"), Some(&host), &flags, &link)?;
+    program(root, &folder.join("second"), Some(host), &flags, &link)?;
     Ok(built("second"))
 }
 
@@ -101,18 +103,25 @@ fn target_directory(root: &Path) -> Result<PathBuf> {
     Ok(target.into())
 }
 
-fn host() -> Result<String> {
-    let text = output(Command::new("rustc").arg("-vV"))?;
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("rustc does not tell its host")?.to_owned())
+/// The program that reads the counts, from rustup or from the `PATH`. Their format changes with LLVM's major version.
+fn llvm_profdata(host: &str, major: u32) -> Result<PathBuf> {
+    let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
+    let of_rustup = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin/llvm-profdata");
+    let fits = |program: &PathBuf| {
+        output(Command::new(program).arg("--version")).is_ok_and(|text| llvm_major(&text) == Some(major))
+    };
+    let programs = [of_rustup, format!("llvm-profdata-{major}").into(), "llvm-profdata".into()];
+    programs.into_iter().find(fits).with_context(|| {
+        format!(
+            "llvm-profdata of LLVM {major} is missing: run `rustup component add llvm-tools`, or put it on the PATH"
+        )
+    })
 }
 
-/// The program that reads the counts. It must be of the compiler's own version.
-fn llvm_profdata(host: &str) -> Result<PathBuf> {
-    let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
-    let path = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin/llvm-profdata");
-    ensure!(path.exists(), "{} is missing: run `rustup component add llvm-tools`", path.display());
-    Ok(path)
+/// From the version text of rustc or of a program of LLVM.
+fn llvm_major(text: &str) -> Option<u32> {
+    let (_, version) = text.split_once("LLVM version")?;
+    version.trim_start_matches([':', ' ']).split('.').next()?.parse().ok()
 }
 
 fn run(command: &mut Command) -> Result<()> {
@@ -132,6 +141,17 @@ fn output(command: &mut Command) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_of_llvm_is_read_from_rustc_and_from_its_own_programs() {
+        assert_eq!(llvm_major("release: 1.95.0\nLLVM version: 22.1.2\n"), Some(22));
+        assert_eq!(
+            llvm_major("LLVM (http://llvm.org/):\n  LLVM version 22.1.2-rust-1.95.0-stable\n"),
+            Some(22)
+        );
+        assert_eq!(llvm_major("Debian LLVM version 19.1.7\n  Optimized build.\n"), Some(19));
+        assert_eq!(llvm_major("llvm-profdata: Unknown command!"), None);
+    }
 
     #[test]
     fn only_functions_that_ran_are_ordered() {
