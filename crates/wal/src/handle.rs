@@ -8,7 +8,7 @@
 //! - The owner runs on a thread of its own (`open`), or where the caller polls it (`open_inline`), with the same loop
 //!   and the same order.
 //!
-//! Not here: batches and files (writer.rs).
+//! Not here: batches and files (writer.rs), when the thread polls instead of sleeping (polling.rs).
 
 use std::io;
 use std::ops::Range;
@@ -23,6 +23,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use crate::api::{Config, Done, Entry, Metrics, OpenError, ReadError, Recovered};
 use crate::disk::Disk;
 use crate::index::{Index, Located, Run};
+use crate::polling::Polling;
 use crate::recovery;
 use crate::replay;
 use crate::request::Request;
@@ -69,6 +70,10 @@ impl Drop for LastHandle {
 }
 
 impl Shared {
+    fn has_urgent_request(&self) -> bool {
+        self.queue.lock().requests.iter().any(|(request, _)| !request.can_wait())
+    }
+
     fn close(&self) {
         let waker = {
             let mut queue = self.queue.lock();
@@ -96,6 +101,8 @@ pub struct Owner {
     pauses: u32,
     /// The last round requested a pause.
     paused: bool,
+    /// Number of entries that the last round wrote.
+    entries: usize,
 }
 
 /// When to run the owner again.
@@ -125,7 +132,7 @@ pub fn open_inline(config: Config, disk: impl Disk) -> Result<(Wal, Owner, Recov
     let (writer, recovered) = recovery::recover(Box::new(disk), config, Arc::clone(&shared))?;
     let last_handle = Arc::new(LastHandle(Arc::clone(&shared)));
     let wal = Wal { shared: Arc::clone(&shared), _last_handle: last_handle };
-    Ok((wal, Owner { writer, shared, pauses: 0, paused: false }, recovered))
+    Ok((wal, Owner { writer, shared, pauses: 0, paused: false, entries: 0 }, recovered))
 }
 
 impl Owner {
@@ -141,6 +148,7 @@ impl Owner {
         if requests.is_empty() {
             return false;
         }
+        self.entries = requests.iter().map(|(request, _)| request.entries()).sum();
         self.writer.process(requests);
         true
     }
@@ -184,9 +192,14 @@ impl Owner {
     }
 
     fn run(mut self) {
+        let mut polling = Polling::new();
         loop {
             match self.next_step() {
-                NextStep::Again => {}
+                NextStep::Again => {
+                    if let Some(polling) = &mut polling {
+                        polling.after_batch(self.entries, || self.shared.has_urgent_request());
+                    }
+                }
                 NextStep::Pause(pause) => self.wait(Some(pause)),
                 NextStep::Wait => self.wait(None),
                 NextStep::Ended => return,
@@ -276,7 +289,7 @@ impl Wal {
                 return;
             }
             // A hint does not wake the owner between two writes of a client.
-            let can_wait = queue.pauses && matches!(request, Request::Committed(_));
+            let can_wait = queue.pauses && request.can_wait();
             queue.requests.push((request, done));
             self.shared.metrics.lock().queued_bytes += size_bytes;
             (can_wait, queue.waker.take())

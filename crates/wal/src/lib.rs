@@ -19,6 +19,7 @@ mod handle;
 mod index;
 #[doc(hidden)]
 pub mod planted;
+mod polling;
 mod record;
 mod recovery;
 mod replay;

@@ -51,6 +51,15 @@ impl Request {
         }
     }
 
+    pub(crate) fn entries(&self) -> usize {
+        if let Request::Append(entries) = self { entries.len() } else { 0 }
+    }
+
+    /// A hint is written with the next batch.
+    pub(crate) fn can_wait(&self) -> bool {
+        matches!(self, Request::Committed(_))
+    }
+
     /// Why the request is invalid; `None`: it is valid.
     pub(crate) fn refusal(&self, bounds: &Bounds) -> Option<String> {
         match self {
