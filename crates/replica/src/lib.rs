@@ -81,7 +81,7 @@ pub use state::RestoreError;
 pub use state_file::StateFileError;
 pub use surroundings::{BoxFuture, Latency, Listener, Network, Stream, Surroundings, Threads, listen_tcp};
 /// Bounds of `Metrics::wal.fsync_buckets`, in seconds.
-pub use wal::FSYNC_BUCKETS_S;
+pub use wal::{FSYNC_BUCKETS_S, PollBackoff};
 
 pub(crate) type Raft = openraft::Raft<raft_types::TypeConfig, state_machine::StateMachine>;
 

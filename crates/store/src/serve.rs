@@ -8,6 +8,7 @@ mod handshakes;
 pub(crate) mod http2;
 mod inflated;
 pub(crate) mod metered;
+mod polling;
 mod socket;
 
 use std::{
@@ -28,6 +29,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
+use replica::PollBackoff;
 use rustls::ServerConfig;
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream},
@@ -50,6 +52,7 @@ use crate::{
         },
         inflated::Inflated,
         metered::Metered,
+        polling::Polling,
         socket::{Security, Stream},
     },
     services::Services,
@@ -120,6 +123,7 @@ struct Server {
     handshakes: Arc<Handshakes>,
     /// Number of connections so far.
     connections: AtomicU64,
+    polling: Polling,
     builder: auto::Builder<TokioExecutor>,
     /// Whether the common name of a client's certificate is its user name.
     certificate_users: bool,
@@ -149,9 +153,17 @@ pub(crate) async fn serve(
         tls,
         handshakes: Handshakes::new(HANDSHAKES_MAX),
         connections: AtomicU64::new(0),
+        polling: Polling::default(),
         stop: stop.clone(),
         tasks: TaskTracker::new(),
     });
+    // A simulation has no listeners, and must not depend on the machine's processors.
+    if !listeners.is_empty()
+        && let Some(backoff) = PollBackoff::if_useful()
+    {
+        let polled = server.clone();
+        server.tasks.spawn(async move { stop.run_until_cancelled(polled.polling.run(backoff)).await });
+    }
     for listener in listeners {
         server.tasks.spawn(accept(server.clone(), listener));
     }
@@ -327,10 +339,15 @@ where
         Encryption::Plaintext => None,
     };
     let client = Arc::new(Client { connection: number, user });
-    let services = &server.services;
+    let (services, polling) = (&server.services, &server.polling);
     let serve = (scope == Scope::Everything).then_some(move |stream: u32, call: Arc<Call>, body: Bytes| {
         let client = client.clone();
-        async move { (stream, services.serve(&call, &client, body).await) }
+        async move {
+            polling.begin_call();
+            let answer = services.serve(&call, &client, body).await;
+            polling.end_call();
+            (stream, answer)
+        }
     });
     http2::serve(stream, general, limits, serve).await
 }

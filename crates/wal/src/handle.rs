@@ -23,7 +23,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use crate::api::{Config, Done, Entry, Metrics, OpenError, ReadError, Recovered};
 use crate::disk::Disk;
 use crate::index::{Index, Located, Run};
-use crate::polling::Polling;
+use crate::polling::{self, PollBackoff};
 use crate::recovery;
 use crate::replay;
 use crate::request::Request;
@@ -192,12 +192,12 @@ impl Owner {
     }
 
     fn run(mut self) {
-        let mut polling = Polling::new();
+        let mut backoff = PollBackoff::if_useful();
         loop {
             match self.next_step() {
                 NextStep::Again => {
-                    if let Some(polling) = &mut polling {
-                        polling.after_batch(self.entries, || self.shared.has_urgent_request());
+                    if let Some(backoff) = &mut backoff {
+                        polling::after_batch(backoff, self.entries, || self.shared.has_urgent_request());
                     }
                 }
                 NextStep::Pause(pause) => self.wait(Some(pause)),

@@ -36,4 +36,5 @@ pub use api::{
 };
 pub use disk::{DirectoryLock, Disk, DiskFile, RealDisk};
 pub use handle::{NextStep, Owner, Wal, open, open_inline};
+pub use polling::PollBackoff;
 pub use terms::Terms;

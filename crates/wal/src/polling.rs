@@ -12,40 +12,46 @@ use std::time::{Duration, Instant};
 
 /// Enough for the way to a client or a follower on a local network, and back.
 const POLL_TIME_MAX: Duration = Duration::from_micros(300);
-/// Most batches between two attempts that fail.
+/// Most occasions between two attempts that fail.
 const SKIPS_MAX: u32 = 255;
 
-#[derive(Default)]
-pub(crate) struct Polling {
-    /// Batches to let pass before the next attempt.
+/// Decides when a thread tries to poll instead of sleeping: always while nearly all attempts succeed, otherwise rarely.
+#[derive(Debug, Default)]
+pub struct PollBackoff {
+    /// Occasions to let pass before the next attempt.
     skips: u32,
     /// What `skips` becomes when the next attempt fails.
     penalty: u32,
 }
 
-impl Polling {
+impl PollBackoff {
     /// `None` with one processor, or a quota of one: other threads need that time.
-    pub(crate) fn new() -> Option<Polling> {
-        thread::available_parallelism().is_ok_and(|count| count.get() > 1).then(Polling::default)
+    pub fn if_useful() -> Option<PollBackoff> {
+        thread::available_parallelism().is_ok_and(|count| count.get() > 1).then(PollBackoff::default)
     }
 
-    /// Returns when `has_request` is true, or when the thread should sleep instead.
-    pub(crate) fn after_batch(&mut self, entries: usize, has_request: impl Fn() -> bool) {
-        if entries > 0 {
-            self.attempt(|| entries == 1 && !has_request() && poll(&has_request));
-        }
+    /// Counts an occasion. If this returns `true`, the caller makes an attempt and records its result.
+    pub fn is_due(&mut self) -> bool {
+        let is_due = self.skips == 0;
+        self.skips = self.skips.saturating_sub(1);
+        is_due
     }
 
-    fn attempt(&mut self, succeeds: impl FnOnce() -> bool) {
-        if self.skips > 0 {
-            self.skips -= 1;
-        } else if succeeds() {
+    pub fn record(&mut self, has_succeeded: bool) {
+        if has_succeeded {
             // A poll that fails costs about as much time as six successes save.
             self.penalty -= self.penalty.div_ceil(8);
         } else {
             self.skips = self.penalty;
             self.penalty = (2 * self.penalty + 1).min(SKIPS_MAX);
         }
+    }
+}
+
+/// Returns when `has_request` is true, or when the thread should sleep instead.
+pub(crate) fn after_batch(backoff: &mut PollBackoff, entries: usize, has_request: impl Fn() -> bool) {
+    if entries > 0 && backoff.is_due() {
+        backoff.record(entries == 1 && !has_request() && poll(&has_request));
     }
 }
 
@@ -70,29 +76,29 @@ mod tests {
     const BATCHES: usize = 10_000;
 
     /// How many of `BATCHES` batches are followed by an attempt. `succeeds` gets the number of the attempt.
-    fn attempts(polling: &mut Polling, succeeds: impl Fn(usize) -> bool) -> usize {
+    fn attempts(backoff: &mut PollBackoff, succeeds: impl Fn(usize) -> bool) -> usize {
         let mut attempts = 0;
         for _ in 0..BATCHES {
-            polling.attempt(|| {
+            if backoff.is_due() {
                 attempts += 1;
-                succeeds(attempts)
-            });
+                backoff.record(succeeds(attempts));
+            }
         }
         attempts
     }
 
     #[test]
     fn the_thread_polls_as_long_as_nearly_all_polls_succeed() {
-        assert_eq!(attempts(&mut Polling::default(), |_| true), BATCHES);
-        assert_eq!(attempts(&mut Polling::default(), |number| number % 20 != 0), BATCHES);
+        assert_eq!(attempts(&mut PollBackoff::default(), |_| true), BATCHES);
+        assert_eq!(attempts(&mut PollBackoff::default(), |number| number % 20 != 0), BATCHES);
     }
 
     #[test]
     fn polls_become_rare_if_many_fail_and_return_when_they_succeed_again() {
         for one_in in 1..=3 {
-            let mut polling = Polling::default();
-            assert!(attempts(&mut polling, |number| number % one_in != 0) < BATCHES / 50, "one in {one_in}");
-            assert!(attempts(&mut polling, |_| true) >= BATCHES - SKIPS_MAX as usize, "one in {one_in}");
+            let mut backoff = PollBackoff::default();
+            assert!(attempts(&mut backoff, |number| number % one_in != 0) < BATCHES / 50, "one in {one_in}");
+            assert!(attempts(&mut backoff, |_| true) >= BATCHES - SKIPS_MAX as usize, "one in {one_in}");
         }
     }
 
@@ -104,9 +110,9 @@ mod tests {
             ("several entries in one batch", 2, false, 1),
             ("a batch without entries", 0, false, 0),
         ] {
-            let mut polling = Polling::default();
-            polling.after_batch(entries, || has_request);
-            assert_eq!(polling.penalty, penalty, "{what}");
+            let mut backoff = PollBackoff::default();
+            after_batch(&mut backoff, entries, || has_request);
+            assert_eq!(backoff.penalty, penalty, "{what}");
         }
     }
 }
