@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 const POLL_TIME_MAX: Duration = Duration::from_micros(300);
 /// Most occasions between two attempts that fail.
 const SKIPS_MAX: u32 = 255;
+/// A poll that fails costs about as much time as so many successes save.
+const FAILURE_PENALTY: u32 = 6;
 
 /// Decides when a thread tries to poll instead of sleeping: always while nearly all attempts succeed, otherwise rarely.
 #[derive(Debug, Default)]
@@ -39,11 +41,10 @@ impl PollBackoff {
 
     pub fn record(&mut self, has_succeeded: bool) {
         if has_succeeded {
-            // A poll that fails costs about as much time as six successes save.
             self.penalty -= self.penalty.div_ceil(8);
         } else {
             self.skips = self.penalty;
-            self.penalty = (2 * self.penalty + 1).min(SKIPS_MAX);
+            self.penalty = (2 * self.penalty + FAILURE_PENALTY).min(SKIPS_MAX);
         }
     }
 }
@@ -105,9 +106,9 @@ mod tests {
     #[test]
     fn pauses_and_overlapping_writes_count_as_failures() {
         for (what, entries, has_request, penalty) in [
-            ("no request comes", 1, false, 1),
-            ("a request came during the sync", 1, true, 1),
-            ("several entries in one batch", 2, false, 1),
+            ("no request comes", 1, false, FAILURE_PENALTY),
+            ("a request came during the sync", 1, true, FAILURE_PENALTY),
+            ("several entries in one batch", 2, false, FAILURE_PENALTY),
             ("a batch without entries", 0, false, 0),
         ] {
             let mut backoff = PollBackoff::default();
