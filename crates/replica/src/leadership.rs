@@ -81,7 +81,7 @@ impl Watcher {
         let mut changes = self.raft.server_metrics();
         let mut tick = tokio::time::interval(Duration::from_millis(50));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut leading_term = None;
+        let mut leading = None;
         let mut alone = false;
         loop {
             tokio::select! {
@@ -94,7 +94,7 @@ impl Watcher {
                 },
                 _ = tick.tick(), if !alone => {}
             }
-            self.look(&mut leading_term);
+            self.look(&mut leading);
             let known = *self.sender.borrow();
             let now_alone = leads_alone(&changes.borrow_watched(), known);
             if alone != now_alone {
@@ -111,7 +111,8 @@ impl Watcher {
         self.fatal.set(FatalReason::Raft(reason));
     }
 
-    fn look(&self, leading_term: &mut Option<u64>) {
+    /// `leading`: the term in which this member leads, and since when.
+    fn look(&self, leading: &mut Option<(u64, Instant)>) {
         let receiver = self.raft.metrics();
         let (term, mut leader, state, quorum_silent) = {
             let metrics = receiver.borrow_watched();
@@ -122,15 +123,22 @@ impl Watcher {
             self.told.voters(voters);
             let silent = match metrics.last_quorum_acked {
                 Some(at) if voters > 1 => at.into_inner().elapsed(),
+                // The members that elected this one may have stopped before they acknowledged its first entry.
+                None if voters > 1
+                    && self.state.applied_term.load(Ordering::Relaxed) != metrics.current_term =>
+                {
+                    let leading = leading.filter(|(term, _)| *term == metrics.current_term);
+                    leading.map_or(Duration::ZERO, |(_, since)| since.elapsed())
+                }
                 Some(_) | None => Duration::ZERO,
             };
             (metrics.current_term, metrics.current_leader, metrics.state, silent)
         };
         let leads = leader == Some(self.member_id) && state.is_leader();
-        if leads && *leading_term != Some(term) {
+        if leads && leading.is_none_or(|(led, _)| led != term) {
             self.state.with_core(|core| self.leases.promote(&core.store));
-            *leading_term = Some(term);
-        } else if !leads && leading_term.take().is_some() {
+            *leading = Some((term, Instant::now()));
+        } else if !leads && leading.take().is_some() {
             self.leases.demote();
         }
         let unreachable = match leader {
