@@ -75,6 +75,19 @@ impl Server {
         Server::start(&arguments, dir, url(ports[1]))
     }
 
+    /// Starts the three members in the folder of `binnacle local-cluster`, on the peer ports that it remembers.
+    pub fn local_cluster(dir: &Path) -> Result<Server> {
+        let ports = harness::free_ports(6)?;
+        let list = |ports: &[u16]| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let arguments = [
+            "local-cluster".to_owned(),
+            format!("--dir={}", dir.display()),
+            format!("--api-ports={}", list(&ports[..3])),
+            format!("--store-ports={}", list(&ports[3..])),
+        ];
+        Server::start(&arguments, dir, url(ports[3]))
+    }
+
     fn start(arguments: &[String], data: &Path, endpoint: String) -> Result<Server> {
         let log = data.with_extension("log");
         let output = std::fs::File::create(&log)?;
@@ -191,6 +204,34 @@ pub async fn objects(api: &Client) -> Result<Value> {
         lists.insert((*path).to_owned(), list["items"].take());
     }
     Ok(Value::Object(lists))
+}
+
+/// Finds the first value of `then` that is missing in `now`. Additional values are allowed, because later builds may
+/// add fields and a start adds heartbeats.
+pub fn difference(path: &str, then: &Value, now: &Value) -> Option<String> {
+    match (then, now) {
+        _ if path == ".metadata.resourceVersion" || path.ends_with(".lastHeartbeatTime") => None,
+        (Value::Object(then), Value::Object(_)) => then
+            .iter()
+            .find_map(|(name, value)| difference(&format!("{path}.{name}"), value, &now[name.as_str()])),
+        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => then
+            .iter()
+            .zip(now)
+            .enumerate()
+            .find_map(|(place, (then, now))| difference(&format!("{path}[{place}]"), then, now)),
+        _ if then == now => None,
+        _ => Some(format!("{path} was {then}, is {now}")),
+    }
+}
+
+/// Waits until `holds`.
+pub async fn until(what: &str, holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds().await? {
+        ensure!(Instant::now() < deadline, "waited {PATIENCE:?} for {what}");
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Removes numbers that change between starts.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
-use releases::{Server, lasting, objects, releases, unpack};
+use releases::{Server, difference, lasting, objects, releases, unpack};
 use serde_json::Value;
 
 #[test]
@@ -67,22 +67,4 @@ async fn a_control_plane_has_its_objects() -> Result<()> {
         server.stop()?;
     }
     Ok(())
-}
-
-/// Finds the first value of `then` that is missing in `now`. Additional values are allowed, because later builds may
-/// add fields and a start adds heartbeats.
-fn difference(path: &str, then: &Value, now: &Value) -> Option<String> {
-    match (then, now) {
-        _ if path == ".metadata.resourceVersion" || path.ends_with(".lastHeartbeatTime") => None,
-        (Value::Object(then), Value::Object(_)) => then
-            .iter()
-            .find_map(|(name, value)| difference(&format!("{path}.{name}"), value, &now[name.as_str()])),
-        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => then
-            .iter()
-            .zip(now)
-            .enumerate()
-            .find_map(|(place, (then, now))| difference(&format!("{path}[{place}]"), then, now)),
-        _ if then == now => None,
-        _ => Some(format!("{path} was {then}, is {now}")),
-    }
 }
