@@ -19,6 +19,7 @@ use tracing::Level;
 use crate::cli::Explain;
 use crate::kubeconfig;
 use crate::logging::{self, Format};
+use crate::shell::{printable, printable_lines};
 
 /// API group and version of the Decision objects.
 const GROUP: &str = "scheduling.binnacle.dev";
@@ -38,20 +39,17 @@ pub(crate) async fn run(options: Explain) -> Result<()> {
         Some(file) => match planned(&client, file, &namespace).await? {
             Ok(pod) => of_planned(&client, &pod).await?,
             Err(refusal) => {
-                println!("{refusal}");
+                println!("{}", printable(&refusal));
                 return Ok(());
             }
         },
         None => of_existing(&client, &namespace, pod_name(&options.pod)?).await?,
     };
     if options.json {
-        println!("{}", serde_json::to_string_pretty(&decision)?);
+        println!("{}", printable_lines(&serde_json::to_string_pretty(&decision)?));
     } else {
-        print!(
-            "{}{}",
-            render(&decision),
-            account.as_ref().map(|account| advice(&decision, account)).unwrap_or_default()
-        );
+        let advice = account.as_ref().map(|account| advice(&decision, account)).unwrap_or_default();
+        print!("{}", printable_lines(&(render(&decision) + &advice)));
     }
     Ok(())
 }
@@ -159,7 +157,7 @@ fn render(decision: &Value) -> String {
         ("Scheduled", node) => format!("{pod} was placed on {node}"),
         (result, _) => format!("{pod}: {result}: {}", text(&status["message"])),
     };
-    let _infallible = writeln!(out, "{verdict}");
+    let _infallible = writeln!(out, "{}", printable(&verdict));
     let _infallible = writeln!(
         out,
         "{} on the state of resourceVersion {}; {} of {} nodes feasible\n",
@@ -179,12 +177,12 @@ fn render(decision: &Value) -> String {
             let why = format!("rejected by {}: {}", text(&node["rejectedBy"]), reasons.join(", "));
             ("-".to_owned(), why)
         };
-        let _infallible = writeln!(out, "{:width$}  {total:>5}  {why}", text(&node["name"]));
+        let _infallible = writeln!(out, "{:width$}  {total:>5}  {}", text(&node["name"]), printable(&why));
     }
     if status["truncated"] == Value::Bool(true) {
         let _infallible = writeln!(out, "(more nodes were evaluated than are listed)");
         for count in items(&status["rejected"]) {
-            let (plugin, reason) = (text(&count["plugin"]), text(&count["reason"]));
+            let (plugin, reason) = (text(&count["plugin"]), printable(text(&count["reason"])));
             let _infallible = writeln!(out, "{} rejected by {plugin}: {reason}", count["nodes"]);
         }
     }
@@ -198,7 +196,7 @@ fn advice(decision: &Value, account: &Account) -> String {
         if !lines.is_empty() {
             let _infallible = writeln!(out, "\n{title}");
             for line in lines {
-                let _infallible = writeln!(out, "  {line}");
+                let _infallible = writeln!(out, "  {}", printable(&line));
             }
         }
     };

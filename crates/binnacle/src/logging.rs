@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use store::command::{LogFormat, LogOptions, LogOutput};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -61,11 +62,20 @@ fn install_to(format: Format, default_level: Level, outputs: Vec<LogOutput>) {
             let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
             let colors = std::io::stderr().is_terminal() && !no_color;
             let lines = text::layer().with_writer(std::io::stderr).with_ansi(colors).with_target(false);
-            registry.with(lines.compact()).try_init()
+            registry.with(lines.compact().fmt_fields(text::format::debug_fn(field).delimited(" "))).try_init()
         }
     };
     // Fails only if a test starts two programs in one process; the first output then serves both.
     drop(installed);
+}
+
+/// A field of a line for a terminal. Errors quote users' text.
+fn field(line: &mut text::format::Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = format!("{value:?}");
+    match field.name() {
+        "message" => line.write_str(&crate::shell::printable(&value)),
+        name => write!(line, "{name}={}", crate::shell::printable(&value)),
+    }
 }
 
 struct Lines {

@@ -135,7 +135,7 @@ fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("binnacle: {error:#}");
+            eprintln!("binnacle: {}", shell::printable_lines(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }

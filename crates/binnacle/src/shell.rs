@@ -11,6 +11,27 @@ pub(crate) fn say(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
+/// Users' text for a terminal: characters that would move the cursor, change modes or reorder a line are written as
+/// JSON escapes them.
+pub(crate) fn printable(text: &str) -> Cow<'_, str> {
+    let acts = |letter: char| {
+        letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !text.contains(acts) {
+        return Cow::Borrowed(text);
+    }
+    let shown = |letter: char| match acts(letter) {
+        true => format!("\\u{:04x}", u32::from(letter)),
+        false => letter.to_string(),
+    };
+    Cow::Owned(text.chars().map(shown).collect())
+}
+
+/// Like `printable`, for a text whose line breaks are the program's own.
+pub(crate) fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+}
+
 /// Quotes a word for a POSIX shell.
 pub(crate) fn quoted(word: &str) -> Cow<'_, str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@,+%".contains(c);
@@ -53,6 +74,13 @@ pub(crate) fn reachable(address: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_stays_text_in_a_terminal() {
+        assert_eq!(printable("é☸ a\\b"), "é☸ a\\b");
+        assert_eq!(printable("\x1b[2J\r\n\u{9b}\u{202e}"), r"\u001b[2J\u000d\u000a\u009b\u202e");
+        assert_eq!(printable_lines("a\x07\nb\n"), "a\\u0007\nb\n");
+    }
 
     #[test]
     fn a_shell_reads_quoted_words_unchanged() {

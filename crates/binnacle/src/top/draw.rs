@@ -4,6 +4,7 @@ use apimachinery::time;
 
 use super::cluster::{Cluster, Member, Node, Pod};
 use super::terminal::Size;
+use crate::shell::printable;
 
 /// Changes at the foot of a screen.
 const CHANGES_SHOWN: usize = 5;
@@ -43,7 +44,7 @@ struct Cell {
 type Row = Vec<Cell>;
 
 fn cell(text: impl Into<String>, style: Style) -> Cell {
-    Cell { text: text.into(), style }
+    Cell { text: printable(&text.into()).into_owned(), style }
 }
 
 fn plain(text: impl Into<String>) -> Cell {
@@ -310,6 +311,19 @@ mod tests {
         cluster.set_members(&json!({"members": [{"name": "m1", "leader": true, "applied": 5, "index": 5,
             "term": 2, "bytesInUse": 1_572_864, "quota": 2_147_483_648_u64, "version": "3.6.0"}]}));
         cluster
+    }
+
+    #[test]
+    fn the_text_of_a_tenant_cannot_control_the_terminal() {
+        let mut cluster = Cluster::default();
+        let pod = json!({"metadata": {"namespace": "a", "name": "p"}, "status": {"reason": "y\x1b[2J"}});
+        let object = Arc::new(pod);
+        let text = kubeclient::ObjectText::of(&object);
+        cluster.apply(Kind::Pod, InformerEvent::Applied { object, old: None, text });
+        for lines in [report(&cluster, 0), screen(&cluster, 0, (120, 30), 0)] {
+            let shown = lines.concat();
+            assert!(shown.contains(r"y\u001b[2J") && !shown.contains("\x1b[2J"), "{shown:?}");
+        }
     }
 
     #[test]
