@@ -233,6 +233,9 @@ fn store_config(plan: &Plan) -> Result<store::Config> {
     config.advertise_client_urls = vec![url(plan.store)?];
     config.listen_peer_urls = vec![url(plan.peer)?];
     config.initial_advertise_peer_urls = vec![url(plan.peer)?];
+    // The store has no users and holds every Secret.
+    config.refuses_web_pages = true;
+    config.allowed_hosts = plan.server_names.iter().cloned().chain(machine_name()).collect();
     config.initial_cluster = plan
         .initial_cluster
         .iter()

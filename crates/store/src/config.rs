@@ -136,6 +136,9 @@ pub struct Config {
     pub cors_origins: Vec<String>,
     /// Accepted `Host` headers of HTTP requests without TLS. `*` allows any.
     pub allowed_hosts: Vec<String>,
+    /// Refuse HTTP requests that a browser sends for a web page, whatever `cors_origins` says. Addresses and
+    /// `localhost` count as allowed hosts then. No flag.
+    pub refuses_web_pages: bool,
     /// Size of a log segment; the same as in etcd.
     pub log_segment_size_bytes: u64,
     /// Longest time until applied entries are synced to the state file. No flag.
@@ -252,6 +255,7 @@ impl Config {
             gateway: true,
             cors_origins: vec!["*".to_owned()],
             allowed_hosts: vec!["*".to_owned()],
+            refuses_web_pages: false,
             log_segment_size_bytes: 64 << 20,
             state_sync_interval: replica::STATE_SYNC_INTERVAL,
             surroundings: replica::Surroundings::system(),

@@ -103,8 +103,8 @@ impl HttpService {
 
     fn open_websocket(&self, request: Request<Incoming>, path: &str) -> Response<Body> {
         let context = &self.internals.context;
-        // Browsers apply no origin restrictions to websockets, so the origin is checked here.
-        let page = request.headers().get(header::ORIGIN).is_some();
+        // Browsers apply no origin restrictions to websockets, so the origin is checked here, unless `answer` has.
+        let page = request.headers().get(header::ORIGIN).is_some() && !context.config.refuses_web_pages;
         if page && access::allowed_origin(&context.config, request.headers()).is_none() {
             return answer(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", "Forbidden\n");
         }

@@ -3,7 +3,12 @@
 //! With DNS rebinding, a web page can make a browser send requests to any address under the page's own host name. So
 //! for connections without TLS the accepted host names can be restricted (`--host-whitelist`). `--cors` lists the
 //! origins whose pages may read answers; only browsers enforce it. Source: etcd server/embed/serve.go
-//! `accessController`. Not here: users and permissions.
+//! `accessController`.
+//!
+//! `--cors` does not keep a page from sending a write. So a store without users, such as that of `binnacle up`, refuses
+//! all requests of pages (`refuses_web_pages`). Not here: users and permissions.
+
+use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use tonic::body::Body;
@@ -20,11 +25,22 @@ pub(super) fn refuse<B>(
     encryption: &Encryption,
     auth_enabled: bool,
 ) -> Option<Response<Body>> {
+    if config.refuses_web_pages && is_from_web_page(request) {
+        return Some(answer(
+            StatusCode::FORBIDDEN,
+            PLAIN,
+            "this store does not answer requests of web pages\n",
+        ));
+    }
     match encryption {
         Encryption::Plaintext => {
             let host = host(request);
             let is_allowed = |allowed: &String| allowed == "*" || *allowed == host;
-            if config.allowed_hosts.is_empty() || config.allowed_hosts.iter().any(is_allowed) {
+            let is_open = match config.refuses_web_pages {
+                true => is_independent_of_dns(&host),
+                false => config.allowed_hosts.is_empty(),
+            };
+            if is_open || config.allowed_hosts.iter().any(is_allowed) {
                 return None;
             }
             tracing::warn!(%host, "rejecting HTTP request to prevent DNS rebinding attacks");
@@ -40,12 +56,29 @@ pub(super) fn refuse<B>(
     }
 }
 
-/// The host name in the request, without the port.
-fn host<B>(request: &Request<B>) -> String {
+/// Browsers name the page in `Origin` with every POST and websocket. Libraries for websockets name the server itself,
+/// which has no pages.
+fn is_from_web_page<B>(request: &Request<B>) -> bool {
+    let is_own = |origin: &HeaderValue| {
+        origin.as_bytes().strip_prefix(b"http://") == Some(authority(request).as_bytes())
+    };
+    request.headers().get(header::ORIGIN).is_some_and(|origin| !is_own(origin))
+}
+
+/// Whether no DNS server can make a browser use this name for a foreign page. Browsers always send a name.
+fn is_independent_of_dns(host: &str) -> bool {
+    host.is_empty() || host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+}
+
+fn authority<B>(request: &Request<B>) -> &str {
     let given = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     // HTTP/2 sends it as `:authority`.
-    let given = given.or_else(|| request.uri().authority().map(|authority| authority.as_str()));
-    let given = given.unwrap_or_default();
+    given.or_else(|| request.uri().authority().map(|authority| authority.as_str())).unwrap_or_default()
+}
+
+/// The host name in the request, without the port.
+fn host<B>(request: &Request<B>) -> String {
+    let given = authority(request);
     let name = match given.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => given,
@@ -71,6 +104,9 @@ This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2
 
 /// The value of `Access-Control-Allow-Origin`, if the page may read the answer.
 pub(super) fn allowed_origin(config: &Config, headers: &HeaderMap) -> Option<HeaderValue> {
+    if config.refuses_web_pages {
+        return None;
+    }
     let origins = &config.cors_origins;
     if origins.is_empty() || origins.iter().any(|origin| origin == "*") {
         return Some(HeaderValue::from_static("*"));
@@ -112,6 +148,32 @@ mod tests {
             assert_eq!(refused(&config, host, &Encryption::Plaintext), status, "{host}");
         }
         assert_eq!(refused(&config, "evil.example", &Encryption::Tls(None)), None);
+    }
+
+    #[test]
+    fn a_store_that_refuses_web_pages_answers_local_programs() {
+        let mut config = Config::new("a", "a");
+        (config.refuses_web_pages, config.allowed_hosts) = (true, vec!["machine".to_owned()]);
+        for (host, origin, status) in [
+            ("127.0.0.1:2379", None, None),
+            ("localhost:2379", None, None),
+            ("[::1]:2379", None, None),
+            ("machine:2379", None, None),
+            ("127.0.0.1:2379", Some("http://127.0.0.1:2379"), None),
+            ("127.0.0.1:2379", Some("https://site.example"), Some(403)),
+            ("127.0.0.1:2379", Some("http://127.0.0.1:8080"), Some(403)),
+            ("127.0.0.1:2379", Some("null"), Some(403)),
+            ("site.example:2379", Some("http://site.example:2379"), Some(421)),
+            ("site.example:2379", None, Some(421)),
+        ] {
+            let mut request = request(host);
+            request
+                .headers_mut()
+                .extend(origin.map(|origin| (header::ORIGIN, HeaderValue::from_static(origin))));
+            let refused = refuse(&config, &request, &Encryption::Plaintext, false);
+            assert_eq!(refused.map(|response| response.status().as_u16()), status, "{host} {origin:?}");
+            assert_eq!(allowed_origin(&config, request.headers()), None);
+        }
     }
 
     #[test]
