@@ -72,6 +72,9 @@ impl LeaderConfig {
     }
 }
 
+/// A candidate that keeps failing says so this often.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// One term of leadership, passed to the work that runs during it.
 #[derive(Clone, Debug)]
 pub struct Term {
@@ -181,18 +184,24 @@ impl LeaderElector {
 
     /// Waits for the lease. Returns the time at which the successful request was sent.
     async fn acquire(&mut self) -> Instant {
+        let mut reported: Option<Instant> = None;
         loop {
             let started = Instant::now();
-            match tokio::time::timeout(self.config.renew_deadline, self.try_acquire()).await {
+            let failure = match tokio::time::timeout(self.config.renew_deadline, self.try_acquire()).await {
                 Ok(Ok(true)) => {
                     self.valid_until.send_replace(started + self.config.renew_deadline);
                     return started;
                 }
-                Ok(Ok(false)) => {}
-                Ok(Err(error)) => {
-                    tracing::debug!(lease = %self.config.name, %error, "cannot acquire the lease")
-                }
-                Err(_) => tracing::debug!(lease = %self.config.name, "acquiring the lease took too long"),
+                Ok(Ok(false)) => None,
+                // Another candidate was first.
+                Ok(Err(error)) if error.is_already_exists() => None,
+                Ok(Err(error)) => Some(error.to_string()),
+                Err(_) => Some("the API server did not answer in time".to_owned()),
+            };
+            if let Some(error) = failure.filter(|_| reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL))
+            {
+                tracing::warn!(lease = %self.config.name, error, "failed to acquire the lease, retrying");
+                reported = Some(started);
             }
             tokio::time::sleep(self.config.retry_period.mul_f64(rand::random_range(1.0..1.6))).await;
         }
@@ -221,7 +230,7 @@ impl LeaderElector {
                 }
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => {
-                    tracing::debug!(lease = %self.config.name, %error, "cannot renew the lease")
+                    tracing::warn!(lease = %self.config.name, %error, "failed to renew the lease, retrying")
                 }
                 Err(_) => return,
             }

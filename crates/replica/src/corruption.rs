@@ -277,7 +277,7 @@ pub(crate) async fn raise(inner: &Inner, member: u64) -> bool {
     let alarm = AlarmCommand { action: AlarmAction::Activate, member, kind: Some(kind) };
     let recovered = inner.propose(Caller::System, Command::Alarm(alarm)).await;
     if let Err(error) = &recovered {
-        tracing::error!(%error, "alarm CORRUPT not recovered");
+        tracing::error!(%error, "failed to raise the alarm CORRUPT");
     }
     recovered.is_ok()
 }

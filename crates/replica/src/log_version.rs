@@ -41,10 +41,10 @@ async fn raise(inner: &Inner) {
         {
             match raise_to(inner, version).await {
                 Ok(()) => {
-                    tracing::info!(version, "every member applies it: the cluster's log version is recovered")
+                    tracing::info!(version, "raised the cluster's log version, which every member supports")
                 }
                 Err(error) => {
-                    tracing::warn!(%error, version, "the cluster's log version is not recovered yet")
+                    tracing::warn!(%error, version, "failed to raise the cluster's log version, retrying")
                 }
             }
         }
