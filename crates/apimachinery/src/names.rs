@@ -114,6 +114,16 @@ pub fn web_path(text: &str) -> Vec<String> {
     vec![pattern("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[])]
 }
 
+/// `example.com/some/path`. Each error comes with the part of the text that it is about.
+pub fn domain_prefixed_path(text: &str) -> Vec<(&str, String)> {
+    let parts = text.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty());
+    let Some((domain, path)) = parts else {
+        return vec![(text, "must be a domain-prefixed path (such as \"acme.io/foo\")".to_owned())];
+    };
+    let of_domain = dns1123_subdomain(domain).into_iter().map(|why| (domain, why));
+    of_domain.chain(web_path(path).into_iter().map(|why| (path, why))).collect()
+}
+
 /// Names of roles and bindings: everything that is valid as one segment of a path.
 pub fn path_segment(text: &str) -> Vec<String> {
     if text == "." || text == ".." {

@@ -291,16 +291,8 @@ fn domain_path(at: &At<'_, '_>) {
     if !at.need("") {
         return;
     }
-    let Some((domain, path)) =
-        at.text().split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
-    else {
-        at.invalid("must be a domain-prefixed path (such as \"acme.io/foo\")");
-        return;
-    };
-    for (part, wrong) in [(domain, names::dns1123_subdomain(domain)), (path, names::web_path(path))] {
-        for why in wrong {
-            at.invalid_as(part, why);
-        }
+    for (part, why) in names::domain_prefixed_path(at.text()) {
+        at.invalid_as(part, why);
     }
 }
 

@@ -26,6 +26,7 @@ mod runtime_class;
 mod service_account;
 mod signing_requests;
 mod tolerations;
+mod unreadable;
 mod webhooks;
 
 use std::fmt::Display;
@@ -190,6 +191,7 @@ impl Admission {
         attributes: &Attributes<'_>,
         value: &Value,
     ) -> Result<Charge, Status> {
+        unreadable::check(&self.plugins, registry, attributes)?;
         let mut charge = Charge::default();
         let form = attributes.write.ruled_by();
         for plugin in &self.plugins {

@@ -70,6 +70,8 @@ struct Record {
 struct State {
     caller: Option<Arc<User>>,
     impersonated: Option<Arc<User>>,
+    /// The verb that allowed a constrained impersonation.
+    impersonation_constraint: Option<String>,
     annotations: BTreeMap<String, String>,
     flow: Option<Flow>,
     warnings: Warnings,
@@ -172,6 +174,10 @@ impl Context {
         self.0.level() >= Level::Request
     }
 
+    pub(crate) fn records_responses(&self) -> bool {
+        self.0.level() >= Level::RequestResponse
+    }
+
     /// Adds a warning for the client, unless it was already added.
     pub(crate) fn warn(&self, text: impl Into<String>) {
         self.0.state.lock().warnings.add(text.into());
@@ -187,8 +193,9 @@ impl Context {
         self.emit(Stage::RequestReceived, None).await;
     }
 
-    pub(crate) fn set_impersonated(&self, user: &Arc<User>) {
-        self.0.state.lock().impersonated = Some(user.clone());
+    pub(crate) fn set_impersonated(&self, user: &Arc<User>, constraint: Option<String>) {
+        let mut state = self.0.state.lock();
+        (state.impersonated, state.impersonation_constraint) = (Some(user.clone()), constraint);
     }
 
     /// Sets the FlowSchema and priority level of the request.
@@ -232,7 +239,7 @@ impl Context {
 
     /// Records the response and returns it unchanged. Call this before the response is compressed.
     pub(crate) async fn note_answer(&self, answer: Response<Body>) -> Response<Body> {
-        if self.0.level() < Level::RequestResponse {
+        if !self.records_responses() {
             return answer;
         }
         let (answer, payload) = Payload::of_answer(answer).await;

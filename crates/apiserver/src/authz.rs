@@ -11,12 +11,14 @@
 
 mod abac;
 mod configuration;
+mod coverage;
 pub(crate) mod escalation;
 mod index;
 #[cfg(test)]
 mod matrix;
 mod modes;
 pub(crate) mod node;
+mod parameters;
 pub(crate) mod policy;
 pub(crate) mod rules;
 mod settle;

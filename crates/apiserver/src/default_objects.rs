@@ -65,12 +65,15 @@ impl EnsureError {
     /// The store has no quorum or is overloaded, or other members write the same objects. The missing objects can be
     /// created later.
     fn is_transient(&self) -> bool {
-        let code = match self {
-            EnsureError::Call(CallError::Refused { status, .. }) => status.code,
-            EnsureError::Call(CallError::Broken { .. }) => return false,
-            EnsureError::Create(status) | EnsureError::Service(status) => status.code,
-        };
-        matches!(code, 409 | 429 | 500..)
+        self.status().is_some_and(|status| matches!(status.code, 409 | 429 | 500..))
+    }
+
+    fn status(&self) -> Option<&Status> {
+        match self {
+            EnsureError::Call(CallError::Refused { status, .. }) => Some(status),
+            EnsureError::Call(CallError::Broken { .. }) => None,
+            EnsureError::Create(status) | EnsureError::Service(status) => Some(status),
+        }
     }
 }
 
@@ -166,15 +169,27 @@ async fn ensure_once(server: &ApiServer) -> Result<(), EnsureError> {
         run(policy::objects().into_iter().map(|wanted| reconcile(server, wanted))).await?;
         run(policy::RETIRED_BINDINGS.iter().map(|name| retire(server, name))).await?;
     }
-    let authentication = async { ensure_authentication(server).await.map_err(EnsureError::from) };
-    let service = async { bootstrap::kubernetes_service(server).await.map_err(EnsureError::Service) };
+    let authentication = async { skip_unreadable(ensure_authentication(server).await) };
+    let service =
+        async { skip_unreadable(bootstrap::kubernetes_service(server).await.map_err(EnsureError::Service)) };
     tokio::try_join!(authentication, service).map(|_| ())
 }
 
 async fn run(
     work: impl Iterator<Item = impl Future<Output = Result<(), CallError>>>,
-) -> Result<(), CallError> {
-    stream::iter(work).map(Ok).try_for_each_concurrent(CONCURRENT, |one| one).await
+) -> Result<(), EnsureError> {
+    stream::iter(work)
+        .map(Ok)
+        .try_for_each_concurrent(CONCURRENT, |one| async { skip_unreadable(one.await) })
+        .await
+}
+
+/// The server starts without a default object that is unreadable, so that an administrator can delete it.
+fn skip_unreadable(result: Result<(), impl Into<EnsureError>>) -> Result<(), EnsureError> {
+    match result.map_err(Into::into) {
+        Err(error) if error.status().is_some_and(crate::storage::is_unreadable) => Ok(()),
+        other => other,
+    }
 }
 
 async fn ensure_namespace(server: &ApiServer, name: &str) -> Result<(), CallError> {

@@ -9,17 +9,13 @@ mod ciphers;
 mod configuration;
 mod kms;
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apimachinery::kinds::Catalog;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::time::Instant;
-use tracing::error;
 
 use crate::fresh::Fresh;
 use ciphers::Keys;
@@ -33,9 +29,6 @@ pub(crate) struct Encryption {
     rules: Fresh<Vec<Rule>>,
     /// `/registry/`
     root: String,
-    /// Keys whose newest value could not be decrypted for the feed, with the reason. The cache has an older value or
-    /// none.
-    unreadable: Mutex<BTreeMap<String, String>>,
     /// A KMS plugin hangs, so `unseal_within` does not wait for it.
     hangs: AtomicBool,
 }
@@ -59,7 +52,7 @@ impl Encryption {
         let files = if reload { vec![path.to_owned()] } else { Vec::new() };
         let path = path.to_owned();
         let rules = Fresh::new(files, move || configuration::read(&path))?;
-        Ok(Encryption { rules, root, unreadable: Mutex::default(), hangs: AtomicBool::default() })
+        Ok(Encryption { rules, root, hangs: AtomicBool::default() })
     }
 
     /// Encrypts a value for storage under `key`.
@@ -109,40 +102,6 @@ impl Encryption {
     /// Records that the KMS plugin answers again.
     pub(crate) fn recovered(&self) {
         self.hangs.store(false, Ordering::Relaxed);
-    }
-
-    /// Records whether the newest value of a key could be decrypted for the feed. A deleted key counts as readable.
-    pub(crate) fn followed(&self, key: &[u8], result: Result<(), String>) {
-        let (key, mut unreadable) = (String::from_utf8_lossy(key), self.unreadable.lock());
-        match result {
-            Ok(()) => drop(unreadable.remove(&*key)),
-            Err(why) => {
-                error!(why, "a stored object cannot be decrypted");
-                unreadable.insert(key.into_owned(), why);
-            }
-        }
-    }
-
-    /// Replaces the records of all keys.
-    pub(crate) fn read_anew(&self, unreadable: BTreeMap<String, String>) {
-        let mut known = self.unreadable.lock();
-        for (_, why) in unreadable.iter().filter(|(key, _)| !known.contains_key(*key)) {
-            error!(why, "a stored object cannot be decrypted");
-        }
-        *known = unreadable;
-    }
-
-    /// The next keys after this one whose value could not be decrypted.
-    pub(crate) fn unreadable_after(&self, key: &str, count: usize) -> Vec<String> {
-        let after = (Bound::Excluded(key.to_owned()), Bound::Unbounded);
-        self.unreadable.lock().range(after).take(count).map(|(key, _)| key.clone()).collect()
-    }
-
-    /// Fails if a value under `prefix` cannot be decrypted, because the result would lack an object.
-    pub(crate) fn check(&self, prefix: &str) -> Result<(), String> {
-        let unreadable = self.unreadable.lock();
-        let first = unreadable.range(prefix.to_owned()..).next();
-        first.filter(|(key, _)| key.starts_with(prefix)).map_or(Ok(()), |(_, why)| Err(why.clone()))
     }
 
     /// The most specific rule for a key.

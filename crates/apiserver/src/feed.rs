@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use apimachinery::kinds::{Catalog, Resource, Text};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,13 +24,15 @@ use wire::mvccpb;
 
 use crate::object::Object;
 use crate::record::Record;
-use crate::storage::{ReadError, Storage, Stored};
+use crate::storage::{self, ReadError, Storage, Stored, Undecrypted};
 use crate::watch_cache::{ItemChange, KindCache, Objects, WatchCache};
 
 /// Interval of progress requests while a caller waits. Source: upstream cacher/progress (100 ms).
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Time within which the event of a revision usually arrives.
 const EVENT_DELAY: Duration = Duration::from_millis(2);
+/// A shorter interruption, as in an election, leaves the server ready.
+const INTERRUPTION_MAX: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
@@ -47,6 +50,12 @@ pub(crate) struct Change {
 pub(crate) trait Reader: Send + Sync {
     fn observe(&self, change: &Change);
 
+    /// Called instead of `observe`, without a new state, if an object has become unreadable. Most readers go on with
+    /// the last readable version.
+    fn observe_unreadable(&self, change: &Change) {
+        let _ = change;
+    }
+
     /// Called after all changes of a revision, before the feed reports the revision as processed.
     fn settled(&self, cache: &WatchCache) {
         let _ = cache;
@@ -60,6 +69,8 @@ pub(crate) struct Feed {
     revision: watch::Sender<i64>,
     waiting: AtomicUsize,
     ask_progress: Notify,
+    /// Since when the feed has had no watch on the store, and why.
+    interrupted: Mutex<Option<(Instant, String)>>,
 }
 
 /// Why a watch ended.
@@ -99,6 +110,7 @@ impl Feed {
             revision: watch::Sender::new(0),
             waiting: AtomicUsize::new(0),
             ask_progress: Notify::new(),
+            interrupted: Mutex::default(),
         })
     }
 
@@ -120,6 +132,16 @@ impl Feed {
         }
         let _waiter = Waiter::new(self);
         matches!(tokio::time::timeout_at(deadline, seen.wait_for(|seen| *seen >= revision)).await, Ok(Ok(_)))
+    }
+
+    /// Fails while the feed cannot follow the store, because the cache and all readers fall behind.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match &*self.interrupted.lock() {
+            Some((since, reason)) if since.elapsed() > INTERRUPTION_MAX => {
+                Err(format!("no watch on the store: {reason}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Resolves each time the revision has increased.
@@ -147,6 +169,9 @@ impl Feed {
             };
             if self.revision() > before {
                 retry = RETRY_MIN;
+            }
+            if let Ended::Stale(reason) | Ended::Broken(reason) = &ended {
+                self.interrupted.lock().get_or_insert_with(|| (Instant::now(), reason.clone()));
             }
             match ended {
                 Ended::Shutdown => return,
@@ -178,16 +203,27 @@ impl Feed {
             () = shutdown.cancelled() => return Err(Ended::Shutdown),
             read = self.storage.everything() => read,
         };
-        let page = read.map_err(|error| match error {
+        let (page, mut undecrypted) = read.map_err(|error| match error {
             ReadError::Compacted => Ended::Stale("the range was compacted while it was read".to_owned()),
             other => Ended::Broken(other.to_string()),
         })?;
         let mut found: HashMap<Text, Objects> = HashMap::new();
+        let mut unreadable = BTreeMap::new();
         for (key, stored) in page.rows {
             let Some(place) = self.parse(&key) else { continue };
-            let Some(record) = self.decode(&key, &stored) else { continue };
-            found.entry(place.prefix).or_default().insert(place.item, record);
+            let record = match decode(&key, &place, &stored, &mut undecrypted) {
+                Ok(record) => Some(record),
+                Err(damage) => {
+                    unreadable.insert(String::from_utf8_lossy(&key).into_owned(), damage);
+                    self.report_unreadable(&place);
+                    self.cache.kind_of(&place.prefix).record(&place.item)
+                }
+            };
+            if let Some(record) = record {
+                found.entry(place.prefix).or_default().insert(place.item, record);
+            }
         }
+        self.storage.unreadable().replace(unreadable);
         found.keys().for_each(|prefix| drop(self.cache.kind_of(prefix)));
         self.cache.begin_at(page.revision);
         for (prefix, kind) in self.cache.kinds() {
@@ -244,12 +280,13 @@ impl Feed {
                     continue;
                 }
             };
-            let response = match message {
-                Ok(Some(response)) => self.storage.unsealed_events(response).await,
+            let mut response = match message {
+                Ok(Some(response)) => response,
                 Ok(None) => return Ended::Broken("the store closed the stream".to_owned()),
                 Err(status) => return Ended::Broken(status.message().to_owned()),
             };
-            if let Err(ended) = self.receive(response) {
+            let undecrypted = self.storage.unseal_events(&mut response).await;
+            if let Err(ended) = self.receive(response, undecrypted) {
                 return ended;
             }
         }
@@ -279,13 +316,16 @@ impl Feed {
         Ok((requests, stream))
     }
 
-    fn receive(&self, response: pb::WatchResponse) -> Result<(), Ended> {
+    fn receive(&self, response: pb::WatchResponse, mut undecrypted: Undecrypted) -> Result<(), Ended> {
         if response.canceled {
             let reason = match response.compact_revision {
                 0 => response.cancel_reason,
                 revision => format!("compacted at {revision}"),
             };
             return Err(Ended::Stale(reason));
+        }
+        if response.created {
+            self.interrupted.lock().take();
         }
         if response.events.is_empty() {
             // A progress response follows all events up to its revision; the response to `create` does not.
@@ -300,11 +340,11 @@ impl Feed {
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             let mut batch = Batch::new();
             let mut told = Vec::new();
-            self.collect(event, revision, &mut batch, &mut told)?;
+            self.collect(event, &mut undecrypted, &mut batch, &mut told)?;
             while let Some(event) =
                 events.next_if(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision))
             {
-                self.collect(event, revision, &mut batch, &mut told)?;
+                self.collect(event, &mut undecrypted, &mut batch, &mut told)?;
             }
             for (prefix, changes) in batch {
                 self.cache.kind_of(&prefix).apply(changes, revision);
@@ -324,33 +364,38 @@ impl Feed {
     fn collect(
         &self,
         event: mvccpb::Event,
-        revision: i64,
+        undecrypted: &mut Undecrypted,
         batch: &mut Batch,
         told: &mut Vec<Change>,
     ) -> Result<(), Ended> {
         let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
         let Some(kv) = event.kv else { return Ok(()) };
-        if revision <= self.revision() {
+        if kv.mod_revision <= self.revision() {
             return Ok(()); // processed before the stream was resumed
         }
-        if !deleted && kv.value.is_empty() {
-            // The value cannot be decrypted. The cache keeps the previous one, so that the object does not appear to be
-            // deleted.
-            return Ok(());
-        }
-        let Some(Place { prefix, resource, item }) = self.parse(&kv.key) else { return Ok(()) };
-        let kind = self.cache.kind_of(&prefix);
-        let old = kind.record(&item);
+        let Some(place) = self.parse(&kv.key) else { return Ok(()) };
+        let kind = self.cache.kind_of(&place.prefix);
+        let old = kind.record(&place.item);
         if let Some(old) = old.as_ref().filter(|_| !deleted && kv.version == 1) {
             let (key, known) = (String::from_utf8_lossy(&kv.key), old.revision());
             return Err(Ended::Stale(format!("missed the deletion of {key} after {known}")));
         }
-        let new = match deleted {
-            true => None,
-            false => kind
-                .recall(&item, kv.mod_revision, &kv.value)
-                .or_else(|| self.decode(&kv.key, &Stored { value: kv.value, revision: kv.mod_revision })),
+        let new = (!deleted).then(|| match kind.recall(&place.item, kv.mod_revision, &kv.value) {
+            Some(own) => Ok(own),
+            None => {
+                decode(&kv.key, &place, &Stored { value: kv.value, revision: kv.mod_revision }, undecrypted)
+            }
+        });
+        let new = match new.transpose() {
+            Ok(new) => new,
+            Err(damage) => {
+                self.storage.unreadable().insert(&kv.key, damage);
+                self.report_unreadable(&place);
+                return Ok(());
+            }
         };
+        self.storage.unreadable().remove(&kv.key);
+        let Place { prefix, resource, item } = place;
         if old.is_none() && new.is_none() {
             return Ok(());
         }
@@ -370,15 +415,21 @@ impl Feed {
         parse_key(key.strip_prefix(self.storage.root().as_str())?)
     }
 
-    fn decode(&self, key: &Bytes, stored: &Stored) -> Option<Arc<Record>> {
-        match Record::from_stored(stored.revision, &stored.value) {
-            Ok(record) => Some(Arc::new(record)),
-            Err(error) => {
-                let key = String::from_utf8_lossy(key).into_owned();
-                tracing::error!(key, revision = stored.revision, %error, "stored object is unreadable and left out");
-                None
-            }
-        }
+    fn report_unreadable(&self, place: &Place) {
+        let change = change(place.resource, &place.item, None);
+        self.readers.iter().for_each(|reader| reader.observe_unreadable(&change));
+    }
+}
+
+fn decode(
+    key: &Bytes,
+    place: &Place,
+    stored: &Stored,
+    undecrypted: &mut Undecrypted,
+) -> Result<Arc<Record>, storage::Damage> {
+    match undecrypted.remove(&(key.clone(), stored.revision)) {
+        Some(damage) => Err(damage),
+        None => storage::decode(key, place.resource.map(|resource| &**resource), stored).map(Arc::new),
     }
 }
 

@@ -189,7 +189,11 @@ async fn run(server: &ApiServer, check: Check) -> Result<(), String> {
     let phase = server.health().phase();
     match check {
         // The response itself shows that these are fine.
-        Check::Ping | Check::Log | Check::FeedSynced => Ok(()),
+        Check::Ping | Check::Log => Ok(()),
+        Check::FeedSynced => {
+            server.registry().feed().check()?;
+            server.registry().check_configuration().map_err(|error| error.to_string())
+        }
         Check::Store => tokio::time::timeout(STORE_TIMEOUT, server.registry().healthy())
             .await
             .unwrap_or_else(|_| Err("the store did not answer in time".to_string())),

@@ -1,21 +1,22 @@
 //! Impersonation of another user: `Impersonate-User`, `-Group`, `-Uid`, `-Extra-*`.
 //!
 //! Invariants: each name, group, uid and extra value is authorized separately before the request continues. The headers
-//! are then removed. A permission may be restricted to some requests (`Mode`). Source: apiserver
-//! pkg/endpoints/filters/impersonation.
+//! are then removed. A permission may be restricted to some requests (`Mode`); it then never reaches
+//! `system:masters`. Source: apiserver pkg/endpoints/filters/impersonation.
 //! Not here: the permissions of the impersonated user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use apimachinery::status::{Status, quote};
+use apimachinery::names;
+use apimachinery::status::{FieldError, Path, Status, aggregate, quote};
 use http::HeaderMap;
 use http::request::Parts;
 
-use crate::authz::Attributes;
+use crate::authz::{Attributes, Decision};
 use crate::rare::rarely;
 use crate::request_info::percent_decode;
-use crate::user::{self, ANONYMOUS, GROUP_AUTHENTICATED, GROUP_UNAUTHENTICATED};
+use crate::user::{self, ANONYMOUS, GROUP_AUTHENTICATED, GROUP_MASTERS, GROUP_UNAUTHENTICATED};
 use crate::{ApiServer, RequestInfo, User, audit};
 
 const USER: &str = "impersonate-user";
@@ -24,6 +25,8 @@ const UID: &str = "impersonate-uid";
 const EXTRA_PREFIX: &str = "impersonate-extra-";
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 const NODE_PREFIX: &str = "system:node:";
+/// In the identity of a service account token that is bound to a pod or a node.
+const NODE_NAME_KEY: &str = "authentication.kubernetes.io/node-name";
 
 /// An attribute that the caller must be allowed to impersonate.
 struct Claim {
@@ -37,30 +40,55 @@ struct Claim {
 /// The scope of a permission to impersonate. The first mode that the caller may use determines the resulting identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Needs `impersonate-on:MODE:VERB` on the requested resource, and `impersonate:MODE` on the user.
-    Constrained(&'static str),
+    /// The node that the caller's token is bound to.
+    AssociatedNode,
+    ArbitraryNode,
+    ServiceAccount,
+    /// Any user that is neither a node nor a service account.
+    UserInfo,
     /// Needs `impersonate` on the user, for any requested resource.
     Legacy,
 }
 
 impl Mode {
-    /// The constrained mode for the user name, then the legacy mode.
-    fn all_for(wanted: &User) -> [Mode; 2] {
-        let constrained = if wanted.name.starts_with(NODE_PREFIX) {
-            "arbitrary-node"
-        } else if user::split_service_account(&wanted.name).is_some() {
-            "serviceaccount"
-        } else {
-            "user-info"
+    /// The modes that can yield `wanted`, in the order in which they are tried.
+    fn all_for(caller: &User, wanted: &User) -> Vec<Mode> {
+        // Nodes and service accounts are impersonated by name only; their groups follow from it.
+        let only_named = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
+        let (node, is_account) = (node_name(wanted), user::split_service_account(&wanted.name).is_some());
+        let is_own = |node: &str| {
+            user::split_service_account(&caller.name).is_some()
+                && caller.extra.get(NODE_NAME_KEY).is_some_and(|own| *own == [node])
         };
-        [Mode::Constrained(constrained), Mode::Legacy]
+        let modes = [
+            (Mode::AssociatedNode, only_named && node.is_some_and(is_own)),
+            (Mode::ArbitraryNode, only_named && node.is_some()),
+            (Mode::ServiceAccount, only_named && is_account),
+            (Mode::UserInfo, node.is_none() && !is_account),
+            (Mode::Legacy, true),
+        ];
+        modes.into_iter().filter_map(|(mode, fits)| fits.then_some(mode)).collect()
     }
 
-    /// Nodes and service accounts are impersonated by name only; their groups follow from it.
-    fn fits(self, wanted: &User) -> bool {
-        let only_named = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        matches!(self, Mode::Legacy | Mode::Constrained("user-info")) || only_named
+    /// A constrained mode needs `impersonate-on:NAME:VERB` on the requested resource, and `impersonate:NAME` on the
+    /// user.
+    fn constraint(self) -> Option<&'static str> {
+        match self {
+            Mode::AssociatedNode => Some("associated-node"),
+            Mode::ArbitraryNode => Some("arbitrary-node"),
+            Mode::ServiceAccount => Some("serviceaccount"),
+            Mode::UserInfo => Some("user-info"),
+            Mode::Legacy => None,
+        }
     }
+
+    fn verb(self) -> Option<String> {
+        self.constraint().map(|name| format!("impersonate:{name}"))
+    }
+}
+
+fn node_name(user: &User) -> Option<&str> {
+    user.name.strip_prefix(NODE_PREFIX).filter(|name| names::dns1123_subdomain(name).is_empty())
 }
 
 /// The identity for the following steps; without impersonation that of the caller.
@@ -72,29 +100,30 @@ pub(crate) async fn apply(
     audit: &audit::Context,
 ) -> Result<Arc<User>, Status> {
     let Some(wanted) = wanted(&parts.headers)? else { return Ok(caller) };
-    let assumed = match rarely(assume(server, &caller, info, &wanted)).await {
+    let mode = match rarely(choose(server, &caller, info, &wanted)).await {
         // The permission may be newer than the index.
         Err(_) if server.authorizer().settle(server).await => {
-            rarely(assume(server, &caller, info, &wanted)).await?
+            rarely(choose(server, &caller, info, &wanted)).await?
         }
         outcome => outcome?,
     };
-    let assumed = Arc::new(assumed);
+    let assumed = Arc::new(complete(wanted, mode));
     remove_headers(&mut parts.headers);
-    audit.set_impersonated(&assumed);
+    audit.set_impersonated(&assumed, mode.verb());
     Ok(assumed)
 }
 
-async fn assume(
+/// The first mode that the caller may use, or the refusal of the first one.
+async fn choose(
     server: &ApiServer,
     caller: &User,
     info: &RequestInfo,
     wanted: &User,
-) -> Result<User, Status> {
+) -> Result<Mode, Status> {
     let mut refusal = None;
-    for mode in Mode::all_for(wanted).into_iter().filter(|mode| mode.fits(wanted)) {
+    for mode in Mode::all_for(caller, wanted) {
         match check(server, caller, info, wanted, mode).await {
-            Ok(()) => return Ok(complete(wanted.clone(), mode)),
+            Ok(()) => return Ok(mode),
             Err(status) => {
                 refusal.get_or_insert(status);
             }
@@ -110,19 +139,25 @@ async fn check(
     wanted: &User,
     mode: Mode,
 ) -> Result<(), Status> {
-    let verb = match mode {
-        Mode::Legacy => "impersonate".to_string(),
-        Mode::Constrained(mode) => {
-            let verb = format!("impersonate-on:{mode}:{}", info.verb);
-            let asked = Attributes { verb: &verb, ..Attributes::of_request(caller, info) };
-            server.authorizer().decide(&asked).await.or_refuse(&asked)?;
-            format!("impersonate:{mode}")
-        }
-    };
+    // A permission for the associated node holds for every node alike, so the authorizer does not see which one it is.
+    let anonymized = (mode == Mode::AssociatedNode).then(|| {
+        let keys = (
+            "authentication.kubernetes.io/associated-node-keys".to_owned(),
+            caller.extra.keys().cloned().collect(),
+        );
+        User { extra: BTreeMap::from([keys]), ..caller.clone() }
+    });
+    let caller = anonymized.as_ref().unwrap_or(caller);
+    if let Some(name) = mode.constraint() {
+        let verb = format!("impersonate-on:{name}:{}", info.verb);
+        authorize(server, &Attributes { verb: &verb, ..Attributes::of_request(caller, info) }).await?;
+    }
+    let verb = mode.verb().unwrap_or_else(|| "impersonate".to_owned());
     for claim in claims(wanted, mode) {
         let asked = Attributes {
             verb: &verb,
             api_group: claim.group,
+            api_version: "v1",
             resource: claim.resource,
             subresource: &claim.subresource,
             namespace: &claim.namespace,
@@ -130,9 +165,45 @@ async fn check(
             is_resource: true,
             ..Attributes::of_user(caller)
         };
-        server.authorizer().decide(&asked).await.or_refuse(&asked)?;
+        if let Some(why) = never_allowed(&claim).filter(|_| mode != Mode::Legacy) {
+            let name = if claim.resource == "groups" { asked.name } else { "" };
+            return Err(Attributes { subresource: "", name, ..asked }.forbidden(&why));
+        }
+        authorize(server, &asked).await?;
     }
     Ok(())
+}
+
+/// Unlike other requests, an impersonation is forbidden also if the authorizer fails.
+async fn authorize(server: &ApiServer, asked: &Attributes<'_>) -> Result<(), Status> {
+    match server.authorizer().decide(asked).await {
+        Decision::Failed(why) | Decision::FailedClosed(why) => Err(asked.forbidden(&why)),
+        decision => decision.or_refuse(asked),
+    }
+}
+
+/// Why no constrained permission covers a claim.
+fn never_allowed(claim: &Claim) -> Option<String> {
+    let what = match (claim.resource, claim.subresource.as_str(), claim.name.as_str()) {
+        ("groups", _, "") => "the empty string group is not allowed".to_owned(),
+        ("groups", _, GROUP_MASTERS) => "the system:masters group is not allowed".to_owned(),
+        ("userextras", "", _) => "the empty string key in extra is not allowed".to_owned(),
+        ("userextras", key, value) => match key_errors(key).as_slice() {
+            [] if key != key.to_lowercase() => {
+                format!("a non-lowercase key in extra is not allowed: {}", quote(key))
+            }
+            [] if value.is_empty() => "the empty string value in extra is not allowed".to_owned(),
+            [] => return None,
+            errors => format!("an invalid key in extra is not allowed: {}", aggregate(errors)),
+        },
+        _ => return None,
+    };
+    Some(format!("impersonating {what}"))
+}
+
+fn key_errors(key: &str) -> Vec<FieldError> {
+    let errors = names::domain_prefixed_path(key).into_iter();
+    errors.map(|(part, why)| FieldError::invalid(&Path::new("extra").child("key"), part, why)).collect()
 }
 
 /// Parses the headers; `None` if there are none. An invalid value is an error: ignoring it would run the request with
@@ -197,16 +268,20 @@ fn claims(wanted: &User, mode: Mode) -> Vec<Claim> {
         namespace: namespace.to_string(),
         name: name.to_string(),
     };
-    let node = wanted.name.strip_prefix(NODE_PREFIX).filter(|_| mode != Mode::Legacy);
+    let node = match mode {
+        Mode::AssociatedNode => Some("*"),
+        Mode::ArbitraryNode => node_name(wanted),
+        _ => None,
+    };
     let mut claims = vec![match (user::split_service_account(&wanted.name), node) {
         (Some((namespace, name)), _) => claim(group_of_names, "serviceaccounts", "", namespace, name),
         (None, Some(node)) => claim(group_of_names, "nodes", "", "", node),
         (None, None) => claim(group_of_names, "users", "", "", &wanted.name),
     }];
-    claims.extend(wanted.groups.iter().map(|group| claim(group_of_names, "groups", "", "", group)));
     if !wanted.uid.is_empty() {
         claims.push(claim(AUTHENTICATION_GROUP, "uids", "", "", &wanted.uid));
     }
+    claims.extend(wanted.groups.iter().map(|group| claim(group_of_names, "groups", "", "", group)));
     for (key, values) in &wanted.extra {
         claims.extend(values.iter().map(|value| claim(AUTHENTICATION_GROUP, "userextras", key, "", value)));
     }
@@ -215,7 +290,7 @@ fn claims(wanted: &User, mode: Mode) -> Vec<Claim> {
 
 /// Adds the groups that belong to the name.
 fn complete(mut user: User, mode: Mode) -> User {
-    if mode == Mode::Constrained("arbitrary-node") {
+    if matches!(mode, Mode::AssociatedNode | Mode::ArbitraryNode) {
         user.groups = vec!["system:nodes".to_string()];
     }
     if let Some((namespace, _)) = user::split_service_account(&user.name)
@@ -225,7 +300,7 @@ fn complete(mut user: User, mode: Mode) -> User {
             vec!["system:serviceaccounts".to_string(), format!("system:serviceaccounts:{namespace}")];
     }
     let implied = if user.name == ANONYMOUS { GROUP_UNAUTHENTICATED } else { GROUP_AUTHENTICATED };
-    if !user.is_in(GROUP_AUTHENTICATED) && !user.is_in(GROUP_UNAUTHENTICATED) {
+    if !user.is_in(implied) && !user.is_in(GROUP_UNAUTHENTICATED) {
         user.groups.push(implied.to_string());
     }
     user
@@ -273,9 +348,9 @@ mod tests {
             claims,
             [
                 "/users/ ann",
+                "authentication.k8s.io/uids/ 7",
                 "/groups/ dev",
                 "/groups/ system:masters",
-                "authentication.k8s.io/uids/ 7",
                 "authentication.k8s.io/userextras/acme.com/project x",
             ]
         );
@@ -308,20 +383,20 @@ mod tests {
 
     #[test]
     fn a_constrained_permission_is_for_one_kind_of_identity() {
-        let user = |name: &str, groups: &[&str]| User::new(name, groups);
-        for (wanted, mode, fits, resource) in [
-            (user("ann", &["dev"]), "user-info", true, "users"),
-            (user("system:node:n1", &[]), "arbitrary-node", true, "nodes"),
-            (user("system:node:n1", &["system:masters"]), "arbitrary-node", false, "nodes"),
-            (user("system:serviceaccount:ns:sa", &[]), "serviceaccount", true, "serviceaccounts"),
+        let mut agent = User::new("system:serviceaccount:ns:agent", &[]);
+        agent.extra.insert(NODE_NAME_KEY.to_owned(), vec!["own".to_owned()]);
+        for (name, groups, constrained) in [
+            ("ann", &["dev"][..], &[Mode::UserInfo][..]),
+            ("system:node:n1", &[], &[Mode::ArbitraryNode]),
+            ("system:node:own", &[], &[Mode::AssociatedNode, Mode::ArbitraryNode]),
+            ("system:node:No_Name", &[], &[Mode::UserInfo]),
+            ("system:node:own", &["system:masters"], &[]),
+            ("system:serviceaccount:ns:sa", &[], &[Mode::ServiceAccount]),
         ] {
-            let [constrained, legacy] = Mode::all_for(&wanted);
-            assert_eq!((constrained, legacy), (Mode::Constrained(mode), Mode::Legacy));
-            assert_eq!((constrained.fits(&wanted), legacy.fits(&wanted)), (fits, true), "{}", wanted.name);
-            let claim = &claims(&wanted, constrained)[0];
-            assert_eq!((claim.group, claim.resource), (AUTHENTICATION_GROUP, resource));
+            let modes = Mode::all_for(&agent, &User::new(name, groups));
+            assert_eq!(modes, [constrained, &[Mode::Legacy]].concat(), "{name}");
         }
-        let node = complete(user("system:node:n1", &[]), Mode::Constrained("arbitrary-node"));
+        let node = complete(User::new("system:node:n1", &[]), Mode::ArbitraryNode);
         assert_eq!(node.groups, ["system:nodes", GROUP_AUTHENTICATED]);
     }
 

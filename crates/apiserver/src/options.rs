@@ -79,7 +79,12 @@ pub(crate) struct DeleteOptions {
     pub(crate) orphan_dependents: Option<bool>,
     pub(crate) propagation: Option<Propagation>,
     pub(crate) dry_run: bool,
+    /// `IGNORE_READ_ERROR`
+    pub(crate) ignores_read_error: bool,
 }
+
+/// The option that deletes an object whose stored value is unreadable.
+pub(crate) const IGNORE_READ_ERROR: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Propagation {
@@ -266,7 +271,26 @@ impl DeleteOptions {
             let error = FieldError::invalid(&Path::new("propagationPolicy"), format!("{propagation:?}"), why);
             return Err(invalid_delete(&[error]));
         }
-        Ok(options)
+        let others = [
+            ("dryRun", options.dry_run),
+            ("propagationPolicy", options.propagation.is_some()),
+            ("orphanDependents", options.orphan_dependents.is_some()),
+            ("gracePeriodSeconds", options.grace_period_s.is_some()),
+            (
+                "preconditions",
+                options.precondition_uid.is_some() || options.precondition_resource_version.is_some(),
+            ),
+        ];
+        let conflicts = others.iter().filter(|(_, is_set)| *is_set && options.ignores_read_error);
+        let error = |name| {
+            FieldError::invalid(
+                &Path::new(IGNORE_READ_ERROR),
+                true,
+                format!("cannot be set together with .{name}"),
+            )
+        };
+        let errors: Vec<FieldError> = conflicts.map(|(name, _)| error(name)).collect();
+        if errors.is_empty() { Ok(options) } else { Err(invalid_delete(&errors)) }
     }
 
     fn from_query(query: &str) -> Result<DeleteOptions, Status> {
@@ -277,6 +301,7 @@ impl DeleteOptions {
                     options.grace_period_s = Some(integer(&value)?);
                 }
                 "orphanDependents" => options.orphan_dependents = Some(boolean(&value)?),
+                IGNORE_READ_ERROR => options.ignores_read_error = boolean(&value)?,
                 "propagationPolicy" if !value.is_empty() => options.propagation = Some(propagation(&value)?),
                 "dryRun" => options.dry_run |= dry_run(&value).map_err(|error| invalid_delete(&[*error]))?,
                 _ => {}
@@ -293,6 +318,7 @@ impl DeleteOptions {
             precondition_uid: text(preconditions.and_then(|pre| pre.get("uid"))),
             precondition_resource_version: text(preconditions.and_then(|pre| pre.get("resourceVersion"))),
             orphan_dependents: body.get("orphanDependents").and_then(Value::as_bool),
+            ignores_read_error: body[IGNORE_READ_ERROR] == true,
             ..DeleteOptions::default()
         };
         if let Some(policy) =
@@ -356,7 +382,7 @@ fn refuse(errors: &[FieldError]) -> Result<(), Status> {
     }
 }
 
-fn invalid_delete(errors: &[FieldError]) -> Status {
+pub(crate) fn invalid_delete(errors: &[FieldError]) -> Status {
     Status::invalid(GroupKind::new("meta.k8s.io", "DeleteOptions"), "", errors)
 }
 

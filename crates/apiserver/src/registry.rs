@@ -10,6 +10,7 @@ mod create;
 mod delete;
 mod ownership;
 mod read;
+mod unreadable;
 mod update;
 
 use std::sync::Arc;

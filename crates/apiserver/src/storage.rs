@@ -11,6 +11,7 @@
 
 mod errors;
 mod sealed;
+mod unreadable;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +29,10 @@ use crate::encryption::Encryption;
 use crate::rare::rarely;
 use crate::record::Encoded;
 
-pub(crate) use errors::{ReadError, WriteError};
+pub(crate) use errors::{ReadError, WriteError, is_unreadable};
 use errors::{read_error, write_error};
+pub(crate) use sealed::Undecrypted;
+pub(crate) use unreadable::{Damage, Unreadable, decode};
 
 /// Rows per request when a whole range is read. Upstream's pkg/storage/etcd3 `maxLimit` is 10 000; with smaller pages a
 /// response has about 1 MiB.
@@ -123,6 +126,7 @@ pub(crate) struct Storage {
     prefix: String,
     lease: Arc<Mutex<Option<SharedLease>>>,
     encryption: Option<Arc<Encryption>>,
+    unreadable: Arc<Unreadable>,
 }
 
 /// The lease for new events.
@@ -137,7 +141,7 @@ struct SharedLease {
 impl Storage {
     pub(crate) fn new(client: wire::Client, prefix: &str) -> Storage {
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        Storage { client, prefix, lease: Arc::default(), encryption: None }
+        Storage { client, prefix, lease: Arc::default(), encryption: None, unreadable: Arc::default() }
     }
 
     /// `/registry/`, the prefix of all keys.
@@ -157,6 +161,17 @@ impl Storage {
 
     pub(crate) fn client(&self) -> &wire::Client {
         &self.client
+    }
+
+    pub(crate) fn unreadable(&self) -> &Unreadable {
+        &self.unreadable
+    }
+
+    /// The revision that wrote a key, whatever its value is.
+    pub(crate) async fn modified_at(&self, key: &str) -> Result<Option<i64>, ReadError> {
+        let request =
+            pb::RangeRequest { key: Bytes::from(key.to_owned()), keys_only: true, ..Default::default() };
+        Ok(self.range(request).await?.rows.first().map(|(_, stored)| stored.revision))
     }
 
     /// The store's current revision, by a linearizable read without objects.
@@ -343,7 +358,7 @@ impl Storage {
             return Ok(Swapped::Conflict);
         }
         let Some(kv) = current else { return Ok(Swapped::Changed(None)) };
-        let value = self.unsealed(&kv.key, kv.value).await.map_err(WriteError::Refused)?;
+        let value = self.unsealed(&kv.key, kv.value).await?;
         Ok(Swapped::Changed(Some(Stored { value, revision: kv.mod_revision })))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A policy applies through its bindings. The feed updates both, and they are indexed by resource, so a request without
 //! policies costs one look-up. Expressions are compiled at their first use, once per generation, and run like the rules
-//! of custom resources (rules.rs). Policies never apply to the objects that configure admission, nor to the server's
+//! of custom resources (rules.rs). Policies never apply to policies and their bindings, to reviews, nor to the server's
 //! own writes. Source: apiserver `pkg/admission/plugin/policy`.
 //! Not here: the language (crates/cel).
 
@@ -145,7 +145,7 @@ impl<T: Compile> Family<T> {
 
     /// Policies that may apply to a resource, by name.
     fn about(&self, resource: &Resource) -> Vec<Arc<Policy<T>>> {
-        if resource.group == GROUP { Vec::new() } else { self.table.read().of(resource).to_vec() }
+        self.table.read().of(resource).to_vec()
     }
 }
 
@@ -185,9 +185,20 @@ impl<T: Compile> Policy<T> {
     }
 }
 
-/// Whether policies and webhooks apply to a request. For an eviction they have already run before it became a deletion.
-pub(crate) fn is_judged(attributes: &Attributes<'_>) -> bool {
+/// Whether policies apply to a request. They must not lock out their own repair, nor the reviews on which all
+/// authentication and authorization rests. Source: pkg/kubeapiserver/admission/exclusion.
+pub(super) fn apply_to(attributes: &Attributes<'_>) -> bool {
+    let resource = attributes.write.resource;
+    let is_exempt = match &*resource.group {
+        GROUP => !resource.plural.ends_with("webhookconfigurations"),
+        group => matches!(group, "authentication.k8s.io" | "authorization.k8s.io"),
+    };
+    !is_exempt && is_from_client(attributes)
+}
+
+/// False for the server's own writes, and for the deletion that follows an admitted eviction.
+pub(super) fn is_from_client(attributes: &Attributes<'_>) -> bool {
     let write = attributes.write;
-    let was_judged = attributes.operation == Operation::Delete && !write.subresource.is_empty();
-    write.resource.group != GROUP && !write.is_own() && !was_judged
+    let was_admitted = attributes.operation == Operation::Delete && !write.subresource.is_empty();
+    !write.is_own() && !was_admitted
 }

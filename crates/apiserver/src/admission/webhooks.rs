@@ -123,8 +123,13 @@ impl Side {
 
     /// Webhooks that may apply to a resource, ordered by the names of their configurations.
     fn about(&self, resource: &Resource) -> Vec<Arc<Webhook>> {
-        if resource.group == GROUP { Vec::new() } else { self.table.read().of(resource).to_vec() }
+        self.table.read().of(resource).to_vec()
     }
+}
+
+/// Whether webhooks apply to a request. They never see the objects that configure admission.
+pub(super) fn apply_to(attributes: &super::Attributes<'_>) -> bool {
+    attributes.write.resource.group != GROUP && super::policies::is_from_client(attributes)
 }
 
 /// A `clientConfig` whose path is normalized like in upstream's client: single slashes, none at the end.

@@ -72,6 +72,9 @@ pub(super) fn event(
     if let Some(impersonated) = &state.impersonated {
         event.put_object("impersonatedUser", |event| user(event, impersonated));
     }
+    if let Some(verb) = &state.impersonation_constraint {
+        event.put_object("authenticationMetadata", |event| event.put("impersonationConstraint", verb));
+    }
     event.put("sourceIPs", &request.source_ips);
     event.put_text("userAgent", &request.user_agent);
     if request.info.is_resource {

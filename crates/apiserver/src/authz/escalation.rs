@@ -1,146 +1,145 @@
 //! Prevents privilege escalation: a caller can only grant permissions that it has.
 //!
 //! Invariants: without the verb `escalate` (roles) or `bind` (bindings), a writer must have every permission that the
-//! object grants, in its namespace. A role with an aggregation rule counts as all permissions, because its rules can
-//! grow later. Source: pkg/registry/rbac/*/policybased/storage.go.
-//! Not here: reading or deleting RBAC objects.
+//! object grants, in its namespace, whatever field it changes: a label can aggregate a role into another. Only the
+//! fields of the garbage collector are free. A role that has or had an aggregation rule counts as all permissions,
+//! because its rules can grow later. Source: pkg/registry/rbac/*/policybased/storage.go.
+//! Not here: reading or deleting RBAC objects, comparing rules (coverage.rs).
 
-use apimachinery::Value;
-use apimachinery::kinds::Resource;
 use apimachinery::status::{GroupResource, Status, quote};
+use apimachinery::{Value, json, meta};
+use indexmap::IndexMap;
 
-use super::Attributes;
-use super::rules::{Rule, uncovered};
+use super::coverage::{self, Limits, Missing};
+use super::rules::Rule;
+use super::{Attributes, parameters};
+use crate::User;
+use crate::rare::rarely;
+use crate::registry::{Write, group_resource};
 use crate::user::GROUP_MASTERS;
-use crate::{ApiServer, User};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+/// The steps allow a role with 20 000 values from a user who holds 1 000 rules.
+const LIMITS: Limits = Limits { listed_max: 10_000, steps_max: 25_000_000 };
 
-/// Checks the creation (`old` is absent) or update of an RBAC object. Other kinds are always allowed.
-pub(crate) async fn check(
-    server: &ApiServer,
-    caller: &User,
-    resource: &Resource,
-    namespace: &str,
-    object: &Value,
-    old: Option<&Value>,
-) -> Result<(), Status> {
-    if resource.group != GROUP || caller.is_in(GROUP_MASTERS) {
+/// Checks the creation (`old` is absent) or update of an object that grants permissions. Other kinds always pass.
+pub(crate) async fn check(write: &Write<'_>, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+    match &*write.resource.group {
+        GROUP | parameters::GROUP if write.caller.is_in(GROUP_MASTERS) => Ok(()),
+        GROUP => rarely(check_grant(write, object, old)).await,
+        parameters::GROUP => rarely(parameters::check(write, object, old)).await,
+        _ => Ok(()),
+    }
+}
+
+async fn check_grant(write: &Write<'_>, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+    if old.is_some_and(|old| changes_only_garbage_collection(object, old)) {
         return Ok(());
     }
-    let grant = match &*resource.plural {
-        "roles" | "clusterroles" => Grant::Role { object },
-        "rolebindings" | "clusterrolebindings" => Grant::Binding { role: RoleReference::read(object) },
-        _ => return Ok(()),
-    };
-    if old.is_some_and(|old| grants_the_same(resource, object, old)) {
-        return Ok(());
-    }
-    let own_name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-    let judge = Judge { server, caller, resource, namespace, name: own_name, creates: old.is_none() };
-    if judge.may_bypass(&grant).await {
-        return Ok(());
-    }
-    match judge.missing(&grant) {
-        Ok(()) => Ok(()),
+    let grant = Grant { write, object, old };
+    match grant.check().await {
         // The writer's own permissions may be newer than the index.
-        Err(refusal) if !server.authorizer().settle(server).await => Err(refusal),
-        Err(_) => judge.missing(&grant),
+        Err(_) if write.server.authorizer().settle(write.server).await => grant.check().await,
+        checked => checked,
     }
 }
 
-/// The permissions that the object grants.
-enum Grant<'a> {
-    Role { object: &'a Value },
-    Binding { role: RoleReference<'a> },
-}
-
-struct RoleReference<'a> {
-    kind: &'a str,
-    name: &'a str,
-}
-
-impl<'a> RoleReference<'a> {
-    fn read(object: &'a Value) -> RoleReference<'a> {
-        let text = |name| object.pointer(name).and_then(Value::as_str).unwrap_or_default();
-        RoleReference { kind: text("/roleRef/kind"), name: text("/roleRef/name") }
-    }
-
-    fn plural(&self) -> &'static str {
-        if self.kind == "ClusterRole" { "clusterroles" } else { "roles" }
-    }
-}
-
-fn grants_the_same(resource: &Resource, object: &Value, old: &Value) -> bool {
-    let fields: &[&str] = match &*resource.plural {
-        "roles" | "clusterroles" => &["rules", "aggregationRule"],
-        _ => &["roleRef", "subjects"],
+fn changes_only_garbage_collection(object: &Value, old: &Value) -> bool {
+    let rest = |object: &Value| {
+        let mut rest = object.clone();
+        let mut meta = meta::of_mut(&mut rest);
+        meta.set_type("", "");
+        for field in ["ownerReferences", "finalizers", "selfLink", "managedFields", "resourceVersion"] {
+            meta.remove(field);
+        }
+        rest
     };
-    fields.iter().all(|field| object.get(field) == old.get(field))
+    json::is_same(&rest(object), &rest(old))
 }
 
-struct Judge<'a> {
-    server: &'a ApiServer,
-    caller: &'a User,
-    resource: &'a Resource,
-    namespace: &'a str,
-    name: &'a str,
-    creates: bool,
+/// A write of a role or a binding.
+struct Grant<'a> {
+    write: &'a Write<'a>,
+    object: &'a Value,
+    old: Option<&'a Value>,
 }
 
-impl Judge<'_> {
-    async fn may_bypass(&self, grant: &Grant<'_>) -> bool {
-        let (verb, plural, name) = match grant {
-            // As upstream, a creation is authorized without a name, so a permission for one name does not cover it.
-            Grant::Role { .. } => {
-                ("escalate", &*self.resource.plural, if self.creates { "" } else { self.name })
-            }
-            Grant::Binding { role } => ("bind", role.plural(), role.name),
-        };
+impl Grant<'_> {
+    async fn check(&self) -> Result<(), Status> {
+        if self.write.resource.plural.ends_with("bindings") {
+            self.check_binding().await
+        } else {
+            self.check_role().await
+        }
+    }
+
+    async fn check_role(&self) -> Result<(), Status> {
+        // As upstream, a creation is authorized without a name, so a permission for one name does not cover it.
+        let name = self.old.map_or("", |old| meta::of(old).name());
+        if self.may("escalate", &self.write.resource.plural, name).await {
+            return Ok(());
+        }
+        self.check_held(Rule::read_all(self.object)).await?;
+        let aggregates = |role: &Value| !role["aggregationRule"]["clusterRoleSelectors"][0].is_null();
+        if aggregates(self.object) || self.old.is_some_and(aggregates) {
+            let held = self.check_held(Rule::everything().to_vec()).await;
+            held.map_err(|_| {
+                self.forbidden("must have cluster-admin privileges to use the aggregationRule")
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn check_binding(&self) -> Result<(), Status> {
+        let text = |field: &str| self.object["roleRef"][field].as_str().unwrap_or_default();
+        let (kind, name) = (text("kind"), text("name"));
+        let plural = if kind == "ClusterRole" { "clusterroles" } else { "roles" };
+        if self.may("bind", plural, name).await {
+            return Ok(());
+        }
+        match self.write.server.authorizer().index.role_rules(kind, name, self.write.namespace) {
+            Some(rules) => self.check_held(rules.to_vec()).await,
+            None => Err(Status::not_found(GroupResource::new(GROUP, plural), name)),
+        }
+    }
+
+    async fn may(&self, verb: &str, resource: &str, name: &str) -> bool {
         let attributes = Attributes {
             verb,
             is_resource: true,
             api_group: GROUP,
-            resource: plural,
-            namespace: self.namespace,
+            api_version: "*",
+            resource,
+            namespace: self.write.namespace,
             name,
-            ..Attributes::of_user(self.caller)
+            ..Attributes::of_user(self.write.caller)
         };
-        self.server.authorizer().decide(&attributes).await.allows()
+        self.write.server.authorizer().decide(&attributes).await.allows()
     }
 
-    /// Returns an error if the caller lacks a permission that the object grants.
-    fn missing(&self, grant: &Grant<'_>) -> Result<(), Status> {
-        let authorizer = self.server.authorizer();
-        let wanted: Vec<Rule> = match grant {
-            Grant::Role { object } if object.get("aggregationRule").is_some_and(|rule| !rule.is_null()) => {
-                Rule::everything().into_iter().chain(Rule::read_all(object)).collect()
-            }
-            Grant::Role { object } => Rule::read_all(object),
-            Grant::Binding { role } => {
-                match authorizer.index.role_rules(role.kind, role.name, self.namespace) {
-                    Some(rules) => rules.to_vec(),
-                    None => {
-                        return Err(Status::not_found(GroupResource::new(GROUP, role.plural()), role.name));
-                    }
-                }
-            }
-        };
-        let (owned, errors) = authorizer.index.rules_for(self.caller, self.namespace);
-        let missing = uncovered(&owned, &wanted);
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let why = explain(self.caller, &missing, &errors);
-        Err(Status::forbidden(GroupResource::new(GROUP, &self.resource.plural), self.name, why))
+    /// Fails if the caller lacks one of these permissions. The comparison runs beside the threads of requests.
+    async fn check_held(&self, wanted: Vec<Rule>) -> Result<(), Status> {
+        let (server, caller) = (self.write.server, self.write.caller.clone());
+        let (owned, errors) = server.authorizer().index.rules_for(&caller, self.write.namespace);
+        let compare = move || refusal(&caller, &coverage::missing(&owned, &wanted, LIMITS), &errors);
+        server.registry().rules().apart(compare).await?.map_or(Ok(()), |why| Err(self.forbidden(&why)))
+    }
+
+    fn forbidden(&self, why: &str) -> Status {
+        Status::forbidden(group_resource(self.write.resource), meta::of(self.object).name(), why)
     }
 }
 
-/// Upstream's text: one line per missing rule, sorted.
-fn explain(caller: &User, missing: &[Rule], errors: &[String]) -> String {
-    let mut lines: Vec<String> = compact(missing).iter().map(describe).collect();
+/// Upstream's text: one line per missing rule, sorted. `None` if nothing is missing.
+fn refusal(caller: &User, missing: &Missing, errors: &[String]) -> Option<String> {
+    if missing.rules.is_empty() {
+        let why = "the rules are too many to compare with those of the user; split the role";
+        return missing.is_incomplete.then(|| why.to_owned());
+    }
+    let mut lines: Vec<String> = compact(&missing.rules).iter().map(describe).collect();
     lines.sort();
     lines.dedup();
+    lines.extend(missing.is_incomplete.then(|| "(further permissions are not listed)".to_owned()));
     let mut text = format!(
         "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
         quote(&caller.name),
@@ -150,25 +149,21 @@ fn explain(caller: &User, missing: &[Rule], errors: &[String]) -> String {
     if !errors.is_empty() {
         text.push_str(&format!("; resolution errors: [{}]", errors.join(", ")));
     }
-    text
+    Some(text)
 }
 
-/// Joins rules that differ only in the verb.
+/// Joins rules for resources that differ only in the verb.
 fn compact(rules: &[Rule]) -> Vec<Rule> {
-    let mut joined: Vec<Rule> = Vec::new();
-    for rule in rules {
-        let same = joined.iter_mut().find(|other| {
-            other.api_groups == rule.api_groups
-                && other.resources == rule.resources
-                && other.resource_names == rule.resource_names
-                && other.non_resource_urls == rule.non_resource_urls
-        });
-        match same {
-            Some(other) => other.verbs.extend(rule.verbs.iter().cloned()),
-            None => joined.push(rule.clone()),
-        }
+    let (paths, resources): (Vec<&Rule>, _) =
+        rules.iter().partition(|rule| !rule.non_resource_urls.is_empty());
+    let mut joined: IndexMap<_, Rule> = IndexMap::new();
+    for rule in resources {
+        joined
+            .entry((&rule.api_groups, &rule.resources, &rule.resource_names))
+            .and_modify(|other| other.verbs.extend(rule.verbs.iter().cloned()))
+            .or_insert_with(|| rule.clone());
     }
-    joined
+    joined.into_values().chain(paths.into_iter().cloned()).collect()
 }
 
 fn describe(rule: &Rule) -> String {
@@ -205,8 +200,9 @@ mod tests {
             resources: vec![resource.to_string()],
             ..Rule::default()
         };
-        let missing = [rule("get", "secrets"), rule("get", "pods"), rule("list", "secrets")];
-        let text = explain(&User::new("jiang", &["dev", "system:authenticated"]), &missing, &[]);
+        let rules = vec![rule("get", "secrets"), rule("get", "pods"), rule("list", "secrets")];
+        let missing = Missing { rules, is_incomplete: false };
+        let text = refusal(&User::new("jiang", &["dev", "system:authenticated"]), &missing, &[]).unwrap();
         assert_eq!(
             text,
             "user \"jiang\" (groups=[\"dev\" \"system:authenticated\"]) is attempting to grant RBAC permissions not \

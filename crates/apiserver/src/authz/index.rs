@@ -85,6 +85,11 @@ impl Reader for Index {
         self.state.write().set(&resource.plural, &change.namespace, &change.name, object);
     }
 
+    /// The unreadable version may have withdrawn a permission.
+    fn observe_unreadable(&self, change: &Change) {
+        self.observe(change);
+    }
+
     /// The default roles arrive together, so aggregating roles are computed only once.
     fn settled(&self, _: &WatchCache) {
         if self.state.read().is_stale {

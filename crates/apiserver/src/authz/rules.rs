@@ -1,14 +1,15 @@
-//! An RBAC rule: matching requests, and whether a set of rules covers another rule.
+//! An RBAC rule, and the requests that it matches.
 //!
-//! Source: plugin/pkg/auth/authorizer/rbac/rbac.go `RuleAllows`, component-helpers/auth/rbac/validation `Covers`.
-//! Not here: finding the rules of a user (`index.rs`).
+//! Source: plugin/pkg/auth/authorizer/rbac/rbac.go `RuleAllows`.
+//! Not here: finding the rules of a user (`index.rs`), comparing rules (`coverage.rs`).
 
 use apimachinery::Value;
 use serde_json::json;
 
 use super::Attributes;
+use super::coverage::{self, Limits};
 
-const ALL: &str = "*";
+pub(super) const ALL: &str = "*";
 
 /// A `PolicyRule`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -82,86 +83,14 @@ impl Rule {
             && (self.resource_names.is_empty()
                 || self.resource_names.iter().any(|own| own == attributes.name))
     }
-
-    /// Splits the rule into the smallest rules with the same meaning.
-    fn atoms(&self) -> Vec<Atom<'_>> {
-        let mut atoms = Vec::new();
-        for verb in &self.verbs {
-            for path in &self.non_resource_urls {
-                atoms.push(Atom::Path { verb, path });
-            }
-            for group in &self.api_groups {
-                for resource in &self.resources {
-                    let resource = AtomResource { verb, group, resource };
-                    if self.resource_names.is_empty() {
-                        atoms.push(Atom::Resource { what: resource, name: None });
-                    }
-                    atoms.extend(
-                        self.resource_names
-                            .iter()
-                            .map(|name| Atom::Resource { what: resource, name: Some(name) }),
-                    );
-                }
-            }
-        }
-        atoms
-    }
 }
 
-/// One verb on one resource or path.
-#[derive(Debug, Clone, Copy)]
-enum Atom<'a> {
-    Path { verb: &'a str, path: &'a str },
-    Resource { what: AtomResource<'a>, name: Option<&'a str> },
-}
-
-#[derive(Debug, Clone, Copy)]
-struct AtomResource<'a> {
-    verb: &'a str,
-    group: &'a str,
-    resource: &'a str,
-}
-
-impl Atom<'_> {
-    fn is_in(self, rule: &Rule) -> bool {
-        match self {
-            Atom::Path { verb, path } => {
-                has(&rule.verbs, verb) && rule.non_resource_urls.iter().any(|own| path_covers(own, path))
-            }
-            Atom::Resource { what, name } => {
-                has(&rule.verbs, what.verb)
-                    && has(&rule.api_groups, what.group)
-                    && rule.resources.iter().any(|own| resource_covers(own, what.resource))
-                    && (rule.resource_names.is_empty()
-                        || name.is_some_and(|name| rule.resource_names.iter().any(|own| own == name)))
-            }
-        }
-    }
-
-    fn to_rule(self) -> Rule {
-        let one = |text: &str| vec![text.to_string()];
-        match self {
-            Atom::Path { verb, path } => {
-                Rule { verbs: one(verb), non_resource_urls: one(path), ..Rule::default() }
-            }
-            Atom::Resource { what, name } => Rule {
-                verbs: one(what.verb),
-                api_groups: one(what.group),
-                resources: one(what.resource),
-                resource_names: name.map(one).unwrap_or_default(),
-                ..Rule::default()
-            },
-        }
-    }
-}
-
-/// The smallest rules of `wanted` that `owned` does not grant.
+/// The smallest rules of `wanted` that `owned` does not grant. Without a limit, so not for rules of clients.
 pub(crate) fn uncovered(owned: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
-    let atoms = wanted.iter().flat_map(Rule::atoms);
-    atoms.filter(|atom| !owned.iter().any(|rule| atom.is_in(rule))).map(Atom::to_rule).collect()
+    coverage::missing(owned, wanted, Limits { listed_max: usize::MAX, steps_max: usize::MAX }).rules
 }
 
-fn has(own: &[String], wanted: &str) -> bool {
+pub(super) fn has(own: &[String], wanted: &str) -> bool {
     own.iter().any(|text| text == ALL || text == wanted)
 }
 
@@ -169,10 +98,6 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     pattern == ALL
         || pattern == path
         || pattern.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
-}
-
-fn path_covers(own: &str, wanted: &str) -> bool {
-    own == wanted || own.strip_suffix('*').is_some_and(|prefix| wanted.starts_with(prefix))
 }
 
 /// `*`, `pods`, `pods/log` or `*/scale` against a resource and its subresource.
@@ -189,15 +114,6 @@ fn resource_matches(own: &str, resource: &str, subresource: &str) -> bool {
         }
         None => false,
     }
-}
-
-fn resource_covers(own: &str, wanted: &str) -> bool {
-    let by_subresource = || {
-        let (own_resource, own_subresource) = own.split_once('/')?;
-        let (_, subresource) = wanted.split_once('/')?;
-        Some(own_resource == ALL && own_subresource == subresource)
-    };
-    own == ALL || own == wanted || by_subresource().unwrap_or(false)
 }
 
 #[cfg(test)]

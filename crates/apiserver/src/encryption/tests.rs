@@ -3,6 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use parking_lot::Mutex;
+
 use super::*;
 
 pub(super) const SECRET: &str = "/registry/secrets/d/a";
@@ -15,8 +17,8 @@ fn encryption(resources: &str) -> Result<Encryption, String> {
     let rules = configuration::parse(format!("{head}{resources}").as_bytes())?;
     let rules = Mutex::new(Some(rules));
     let fresh = Fresh::new(Vec::new(), move || rules.lock().take().ok_or("read twice"))?;
-    let (root, unreadable, hangs) = ("/registry/".to_owned(), Mutex::default(), AtomicBool::default());
-    Ok(Encryption { rules: fresh, root, unreadable, hangs })
+    let (root, hangs) = ("/registry/".to_owned(), AtomicBool::default());
+    Ok(Encryption { rules: fresh, root, hangs })
 }
 
 pub(super) fn one(providers: &str) -> Encryption {
@@ -40,13 +42,6 @@ async fn each_cipher_reads_what_it_wrote_and_nothing_that_was_changed() {
         let short = sealed.slice(..sealed.len() - 1);
         let why = both.unseal(SECRET.as_bytes(), short).await.unwrap_err();
         assert!(why.starts_with("unable to transform key \"/registry/secrets/d/a\": "), "{why}");
-        both.followed(SECRET.as_bytes(), Err(why.clone()));
-        assert_eq!(both.check("/registry/secrets/"), Err(why));
-        assert_eq!(both.check("/registry/pods/"), Ok(()));
-        assert_eq!(both.unreadable_after("", 1), [SECRET]);
-        assert!(both.unreadable_after(SECRET, 1).is_empty());
-        both.followed(SECRET.as_bytes(), Ok(()));
-        assert_eq!(both.check("/registry/secrets/"), Ok(()));
     }
     let bound = one(&format!("{{aesgcm: {{keys: [{{name: k, secret: {ONE}}}]}}}}"));
     let sealed = bound.seal(SECRET, value).await.unwrap();

@@ -85,6 +85,7 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, &mut ignored)?;
     body::place(&mut binding, &call.namespace)?;
     let sent = meta::of(&binding).name().to_owned();
+    let (asked, subresource) = (call.resource.clone(), call.subresource.clone());
     if call.name.is_empty() {
         call.name = sent.clone();
         call.resource = kinds::find("", "v1", "pods").cloned().ok_or_else(Status::no_such_resource)?;
@@ -96,9 +97,11 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     if !errors.is_empty() {
         return Err(Status::unforeseen(aggregate(&errors)));
     }
-    let write = Write { subresource: "binding", ..call.write(options) };
+    // Admission sees the resource of the path.
+    let write = Write { resource: &asked, subresource: &subresource, ..call.write(options) };
     let registry = call.server.registry();
     registry.admit_body(&write, &call.name, &mut binding).await?;
+    let write = Write { resource: &call.resource, subresource: "binding", ..write };
     if !registry.bind(&write, &call.name, &binding).await? {
         return Err(Status::not_found(group_resource(&call.resource), &call.name));
     }

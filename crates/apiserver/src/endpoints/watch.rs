@@ -73,6 +73,7 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
         Err(status) => return Err(status),
     };
     if let Some(snapshot) = &initial {
+        call.server.registry().check_readable(call.resource.stored(), &call.namespace, selection.name())?;
         let records = snapshot.records(&call.namespace, None).map(|(_, record)| record);
         let missing = unprepared(&call.resource, records);
         conversion::prepare(call.server.registry().webhooks(), &call.resource, missing).await?;

@@ -1,15 +1,19 @@
 //! POST, PUT and DELETE of objects.
 
 use apimachinery::schema::Schema;
-use apimachinery::status::Status;
+use apimachinery::status::{FieldError, Path, Status};
 use apimachinery::{Value, meta, validate};
 use futures_util::{StreamExt, stream};
 use http::{Response, StatusCode};
 
 use super::Call;
 use super::body::{self, Expected};
+use crate::authz::{Attributes, Decision};
 use crate::negotiate::{self, Answer};
-use crate::options::{DeleteOptions, Freshness, ListOptions, WriteOptions};
+use crate::options::{
+    DeleteOptions, Freshness, IGNORE_READ_ERROR, ListOptions, WriteOptions, invalid_delete,
+};
+use crate::rare::rarely;
 use crate::record::Record;
 use crate::registry::{Deleted, Part, Source, Updated, Write, group_resource};
 use crate::render::{self, ListMeta};
@@ -24,7 +28,9 @@ const DELETES_AHEAD: usize = 256;
 pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let answer = call.answer(false)?;
     let mut options = WriteOptions::parse(call.query(), "CreateOptions")?;
-    options.minimal = negotiate::prefers_minimal(&call.request.parts().headers);
+    // The client does not decide what the audit log records.
+    options.minimal = negotiate::prefers_minimal(&call.request.parts().headers)
+        && !call.request.notes().records_responses();
     let bytes = call.request.read_body().await?;
     let mut warnings = Vec::new();
     let expected = Expected::of(&call.resource);
@@ -105,6 +111,12 @@ pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let answer = call.answer(false)?;
     let options = delete_options(&mut call).await?;
     let write = call.write(WriteOptions::of_delete(&options));
+    if options.ignores_read_error {
+        call.request.notes().annotate("apiserver.k8s.io/unsafe-delete-ignore-read-error", "");
+        authorize_unsafe_delete(&call).await?;
+        rarely(call.server.registry().delete_unreadable(&write, &call.name)).await?;
+        return deleted_status(&call, answer, "");
+    }
     let deleted = call.server.registry().delete(&write, &call.name, &options).await?;
     match deleted {
         Deleted::Pending(object) => {
@@ -115,18 +127,34 @@ pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status>
         Deleted::Gone(object) if strategy::returns_deleted_object(write.stored()) => {
             render::object(&answer, StatusCode::OK, &call.resource, &object)
         }
-        Deleted::Gone(object) => {
-            let uid = meta::of(object.value()).uid();
-            let status = Status::success(group_resource(&call.resource), &call.name, uid);
-            let plain = Answer { shape: negotiate::Shape::Object, ..answer };
-            let mut value = status.to_value();
-            if let Some(fields) = value.as_object_mut() {
-                // Upstream omits the code of this Status.
-                fields.shift_remove("code");
-            }
-            render::value(&plain, StatusCode::OK, &value)
-        }
+        Deleted::Gone(object) => deleted_status(&call, answer, meta::of(object.value()).uid()),
     }
+}
+
+fn deleted_status(call: &Call<'_>, answer: Answer, uid: &str) -> Result<Response<Body>, Status> {
+    let mut value = Status::success(group_resource(&call.resource), &call.name, uid).to_value();
+    if let Some(fields) = value.as_object_mut() {
+        // Upstream omits the code of this Status.
+        fields.shift_remove("code");
+    }
+    render::value(&Answer { shape: negotiate::Shape::Object, ..answer }, StatusCode::OK, &value)
+}
+
+/// A deletion that skips finalizers and admission needs a verb of its own.
+async fn authorize_unsafe_delete(call: &Call<'_>) -> Result<(), Status> {
+    let verb = "unsafe-delete-ignore-read-errors";
+    let attributes =
+        Attributes { verb, ..Attributes::of_request(call.request.caller(), call.request.info()) };
+    let why = match call.server.authorizer().decide_settled(call.server, &attributes).await {
+        Decision::Allow(_) => return Ok(()),
+        Decision::Deny(reason) | Decision::NoOpinion(reason) => {
+            format!("not permitted to do {verb:?}, reason: {reason}")
+        }
+        Decision::Failed(why) | Decision::FailedClosed(why) => {
+            format!("error while checking permission for {verb:?}, {why}")
+        }
+    };
+    Err(Status::forbidden(group_resource(&call.resource), &call.name, why))
 }
 
 pub(super) async fn delete_collection(mut call: Call<'_>) -> Result<Response<Body>, Status> {
@@ -135,6 +163,10 @@ pub(super) async fn delete_collection(mut call: Call<'_>) -> Result<Response<Bod
     let selection =
         Selection::parse(&call.resource, &list_options.label_selector, &list_options.field_selector)?;
     let options = delete_options(&mut call).await?;
+    if options.ignores_read_error {
+        let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
+        return Err(invalid_delete(&[FieldError::invalid(&Path::new(IGNORE_READ_ERROR), true, why)]));
+    }
     let registry = call.server.registry();
     let consistent = ListOptions { freshness: Freshness::Consistent, ..list_options };
     let (items, list_meta) =

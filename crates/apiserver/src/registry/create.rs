@@ -24,7 +24,6 @@ use crate::strategy::{self, addresses::is_service};
 const NAMES_MAX: usize = 8;
 /// Limit per transaction. Source: etcd's default `--max-txn-ops` is 128.
 const OPERATIONS_MAX: usize = 100;
-const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 
 /// Result of the transaction.
 enum Stored {
@@ -146,17 +145,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(write.resource), name, &errors));
         }
-        if write.resource.group == RBAC_GROUP {
-            authz::escalation::check(
-                write.server,
-                write.caller,
-                write.resource,
-                write.namespace,
-                &value,
-                None,
-            )
-            .await?;
-        }
+        authz::escalation::check(write, &value, None).await?;
         let attributes = Attributes { write, operation: Operation::Create, name, old: None };
         let charge = self.admission.validate(self, &attributes, &value).await?;
         if custom {

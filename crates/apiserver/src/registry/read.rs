@@ -20,7 +20,7 @@ use crate::options::{Freshness, ListOptions};
 use crate::record::Record;
 use crate::render::{ListMeta, view, view_record};
 use crate::selection::Selection;
-use crate::storage::{ReadError, Stored};
+use crate::storage::{self, ReadError, Stored};
 use crate::watch_cache::{Objects, Snapshot};
 
 /// If the feed is further behind, a single object is read from the store.
@@ -37,27 +37,21 @@ impl Registry {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Option<Arc<Object>>, Status> {
-        self.storage.check(|| self.storage.key(resource, item))?;
-        match freshness {
+        let is_cached = match freshness {
             Freshness::Consistent | Freshness::Exact(_) => {
                 // Concurrent requests share one read of the store.
                 let revision = self.store_revision().await?;
-                let known = match self.feed.wait(revision, deadline.min(Instant::now() + LAG_MAX)).await {
-                    true => self.kind(resource)?.get(item),
-                    false => None,
-                };
-                // If an object is missing in the cache because it cannot be decrypted, that is an error, not a 404.
-                match known {
-                    Some(object) => Ok(Some(object)),
-                    None => Ok(self.fetch(resource, item).await?.0),
-                }
+                self.feed.wait(revision, deadline.min(Instant::now() + LAG_MAX)).await
             }
-            Freshness::Any => Ok(self.kind(resource)?.get(item)),
-            Freshness::NotOlderThan(revision) => {
-                self.catch_up(revision, deadline).await?;
-                Ok(self.kind(resource)?.get(item))
-            }
+            Freshness::Any => true,
+            Freshness::NotOlderThan(revision) => self.catch_up(revision, deadline).await.map(|()| true)?,
+        };
+        if !is_cached {
+            return Ok(self.fetch(resource, item).await?.0);
         }
+        let (namespace, name) = item.split_once('/').unwrap_or(("", item));
+        self.check_readable(resource, namespace, Some(name))?;
+        Ok(self.kind(resource)?.get(item))
     }
 
     /// An object in the version of `resource`, or 404.
@@ -104,13 +98,18 @@ impl Registry {
         Ok(Object::of(&self.adopt_record(stored, item, &found)?))
     }
 
-    fn adopt_record(&self, stored: &Resource, item: &str, found: &Stored) -> Result<Arc<Record>, Status> {
+    pub(super) fn adopt_record(
+        &self,
+        stored: &Resource,
+        item: &str,
+        found: &Stored,
+    ) -> Result<Arc<Record>, ReadError> {
         let cached = self.cache.kind(stored).and_then(|kind| kind.record(item));
         if let Some(cached) = cached.filter(|cached| cached.revision() == found.revision) {
             return Ok(cached);
         }
-        let record = Record::from_stored(found.revision, &found.value);
-        record.map(Arc::new).map_err(|error| Status::internal(format!("unable to decode {item}: {error}")))
+        let builtin = Some(stored).filter(|stored| stored.custom.is_none());
+        Ok(Arc::new(storage::decode(self.storage.key(stored, item).as_bytes(), builtin, found)?))
     }
 
     /// Waits a short time until this server has processed `revision`.
@@ -144,7 +143,6 @@ impl Registry {
         deadline: Instant,
     ) -> Result<(Vec<Arc<Record>>, ListMeta), Status> {
         let stored = resource.stored();
-        self.storage.check(|| self.storage.resource_prefix(stored))?;
         let mut start = None;
         let snapshot = if options.continue_token.is_empty() {
             self.snapshot_for(stored, options.freshness, deadline).await?
@@ -162,6 +160,7 @@ impl Registry {
             start = Some(key);
             snapshot
         };
+        self.check_readable(stored, namespace, selection.name())?;
         // Only objects that can be on this page.
         let length = if options.limit > 0 && selection.selects_all() { options.limit } else { usize::MAX };
         let records = snapshot.records(namespace, start.as_deref()).map(|(_, record)| record).take(length);
@@ -211,9 +210,7 @@ impl Registry {
             else {
                 continue;
             };
-            if let Ok(record) = self.adopt_record(stored, item, &found) {
-                objects.insert(Arc::from(item), record);
-            }
+            objects.insert(Arc::from(item), self.adopt_record(stored, item, &found)?);
         }
         Ok(Snapshot { objects, revision: all.revision })
     }

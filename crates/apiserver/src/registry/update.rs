@@ -19,8 +19,6 @@ use crate::render::view;
 use crate::storage::{ExtraOp, Swapped};
 use crate::strategy;
 
-const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
-
 /// The part of an object that a request may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
@@ -220,17 +218,7 @@ impl Registry {
         if same_content(&new, old.value()) {
             return Ok((Next::Unchanged, Vec::new()));
         }
-        if resource.group == RBAC_GROUP {
-            authz::escalation::check(
-                write.server,
-                write.caller,
-                resource,
-                write.namespace,
-                &new,
-                Some(old.value()),
-            )
-            .await?;
-        }
+        authz::escalation::check(write, &new, Some(old.value())).await?;
         if strategy::ends_with_last_finalizer(stored, &new) {
             let extra = self.addresses.release(self, stored, old.value()).await?;
             return Ok((Next::Remove(new), extra));

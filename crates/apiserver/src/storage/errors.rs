@@ -1,14 +1,19 @@
 //! Errors of the store, and the responses that they cause.
 
-use apimachinery::status::Status;
+use apimachinery::status::{Cause, Status};
+
+use super::Damage;
+use crate::options::IGNORE_READ_ERROR;
+
+/// The cause in the response to a request that has met an unreadable object.
+const READ_ERROR: &str = "StorageReadError";
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("the store did not answer: {0}")]
     Unavailable(String),
-    /// The value cannot be decrypted.
-    #[error("{0}")]
-    Unreadable(String),
+    #[error(transparent)]
+    Unreadable(#[from] Damage),
     /// The requested revision was compacted.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
@@ -29,6 +34,9 @@ pub(crate) enum WriteError {
     TooManyRequests,
     #[error("the store refused the write: {0}")]
     Refused(String),
+    /// Nothing was written, and the key's current value is unreadable.
+    #[error(transparent)]
+    Unreadable(#[from] Damage),
 }
 
 pub(super) fn read_error(status: &tonic::Status) -> ReadError {
@@ -71,9 +79,8 @@ impl From<ReadError> for Status {
         match &error {
             ReadError::Unavailable(_) => Status::timeout(&error, 1),
             ReadError::Compacted => Status::expired("The resourceVersion for the provided list is too old."),
-            ReadError::FutureRevision | ReadError::Refused(_) | ReadError::Unreadable(_) => {
-                Status::internal(&error)
-            }
+            ReadError::FutureRevision | ReadError::Refused(_) => Status::internal(&error),
+            ReadError::Unreadable(damage) => unreadable(damage),
         }
     }
 }
@@ -85,6 +92,19 @@ impl From<WriteError> for Status {
             WriteError::TooLarge => Status::request_entity_too_large(&error),
             WriteError::TooManyRequests => Status::too_many_requests(error.to_string(), 1),
             WriteError::Refused(_) => Status::internal(&error),
+            WriteError::Unreadable(damage) => unreadable(damage),
         }
     }
+}
+
+fn unreadable(damage: &Damage) -> Status {
+    let message =
+        format!("repair the stored value, or delete the object with the option {IGNORE_READ_ERROR}=true");
+    let cause = Cause { reason: READ_ERROR.to_owned(), message, ..Cause::default() };
+    Status::internal(format!("{damage}; {}", cause.message)).with_cause(cause)
+}
+
+/// Whether a request has failed because of an unreadable object.
+pub(crate) fn is_unreadable(status: &Status) -> bool {
+    status.has_cause(READ_ERROR)
 }

@@ -2,8 +2,8 @@
 //!
 //! Invariants: requests wait for a KMS plugin until its configured timeout. The feed, on which all watches and
 //! consistent reads depend, waits at most `FEED_WAIT_MAX`, and does not wait again until the plugin has recovered. If
-//! the feed could not decrypt a value, reads of it fail (`check`), and the server tries again. Not here: the ciphers
-//! (encryption.rs).
+//! the feed could not decrypt a value, it is unreadable (unreadable.rs), and the server tries again. Not here: the
+//! ciphers (encryption.rs).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use wire::etcdserverpb as pb;
 
-use super::{Page, ReadError, Storage, Stored, WriteError};
+use super::{Damage, Page, ReadError, Storage, Stored, WriteError};
 use crate::Config;
 use crate::encryption::Encryption;
 use crate::rare::rarely;
@@ -24,6 +24,9 @@ const READ_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Interval and number of attempts to decrypt values that failed before.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRIED_MAX: usize = 16;
+
+/// Values that could not be decrypted, by key and revision.
+pub(crate) type Undecrypted = BTreeMap<(Bytes, i64), Damage>;
 
 impl Storage {
     pub(crate) fn encrypted(mut self, config: &Config) -> Result<Storage, String> {
@@ -40,10 +43,10 @@ impl Storage {
         }
     }
 
-    pub(super) async fn unsealed(&self, key: &[u8], value: Bytes) -> Result<Bytes, String> {
+    pub(super) async fn unsealed(&self, key: &[u8], value: Bytes) -> Result<Bytes, Damage> {
         match &self.encryption {
             None => Ok(value),
-            Some(encryption) => rarely(encryption.unseal(key, value)).await,
+            Some(encryption) => rarely(encryption.unseal(key, value)).await.map_err(Damage::Decryption),
         }
     }
 
@@ -54,40 +57,33 @@ impl Storage {
         }
         let mut rows = Vec::with_capacity(page.rows.len());
         for (key, Stored { value, revision }) in page.rows {
-            let value = self.unsealed(&key, value).await.map_err(ReadError::Unreadable)?;
+            let value = self.unsealed(&key, value).await?;
             rows.push((key, Stored { value, revision }));
         }
         Ok(Page { rows, ..page })
     }
 
-    /// Decrypts the values of events. A value that cannot be decrypted becomes empty, and `check` names it.
-    pub(crate) async fn unsealed_events(&self, mut answer: pb::WatchResponse) -> pb::WatchResponse {
-        let Some(encryption) = &self.encryption else { return answer };
-        for event in &mut answer.events {
-            let Some(kv) = &mut event.kv else { continue };
-            let sealed = std::mem::take(&mut kv.value);
-            let opened = match event.r#type == wire::mvccpb::event::EventType::Delete as i32 {
-                true => Ok(sealed),
-                false => encryption.unseal_within(&kv.key, sealed, FEED_WAIT_MAX).await,
-            };
-            encryption.followed(&kv.key, opened.map(|value| kv.value = value));
+    /// Decrypts the values of events in place.
+    pub(crate) async fn unseal_events(&self, answer: &mut pb::WatchResponse) -> Undecrypted {
+        let puts = answer
+            .events
+            .iter_mut()
+            .filter(|event| event.r#type != wire::mvccpb::event::EventType::Delete as i32);
+        let values =
+            puts.filter_map(|event| event.kv.as_mut()).map(|kv| (&kv.key, kv.mod_revision, &mut kv.value));
+        match &self.encryption {
+            Some(encryption) => unseal_all(encryption, values.collect(), FEED_WAIT_MAX).await,
+            None => Undecrypted::new(),
         }
-        answer
     }
 
-    /// All rows under the prefix. Values that cannot be decrypted are omitted, and `check` names them.
-    pub(crate) async fn everything(&self) -> Result<Page, ReadError> {
-        let all = self.sealed_list(&self.root(), 0).await?;
-        let Some(encryption) = &self.encryption else { return Ok(all) };
-        let (mut rows, mut unreadable) = (Vec::with_capacity(all.rows.len()), BTreeMap::new());
-        for (key, Stored { value, revision }) in all.rows {
-            match encryption.unseal_within(&key, value, READ_WAIT_MAX).await {
-                Ok(value) => rows.push((key, Stored { value, revision })),
-                Err(why) => drop(unreadable.insert(String::from_utf8_lossy(&key).into_owned(), why)),
-            }
-        }
-        encryption.read_anew(unreadable);
-        Ok(Page { rows, ..all })
+    /// All rows under the prefix, decrypted as far as possible.
+    pub(crate) async fn everything(&self) -> Result<(Page, Undecrypted), ReadError> {
+        let mut all = self.sealed_list(&self.root(), 0).await?;
+        let Some(encryption) = &self.encryption else { return Ok((all, Undecrypted::new())) };
+        let values = all.rows.iter_mut().map(|(key, stored)| (&*key, stored.revision, &mut stored.value));
+        let undecrypted = unseal_all(encryption, values.collect(), READ_WAIT_MAX).await;
+        Ok((all, undecrypted))
     }
 
     /// Resolves when a value that the feed could not decrypt becomes readable, for example because a KMS plugin answers
@@ -97,23 +93,31 @@ impl Storage {
         let mut last = String::new();
         loop {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            let keys = encryption.unreadable_after(&last, RETRIED_MAX);
+            let keys = self.unreadable.encrypted_after(&last, RETRIED_MAX);
             last = keys.last().cloned().unwrap_or_default();
             for key in keys {
                 let is_read = matches!(self.get(&key).await, Ok((Some(_), _)));
-                if is_read && encryption.check(&key).is_err() {
+                if is_read && matches!(self.unreadable.get(&key), Some(Damage::Decryption(_))) {
                     encryption.recovered();
                     return;
                 }
             }
         }
     }
+}
 
-    /// Fails if a value under the prefix cannot be decrypted.
-    pub(crate) fn check(&self, prefix: impl FnOnce() -> String) -> Result<(), ReadError> {
-        match &self.encryption {
-            None => Ok(()),
-            Some(encryption) => encryption.check(&prefix()).map_err(ReadError::Unreadable),
+/// `values` are keys with the revision and the value of a write.
+async fn unseal_all(
+    encryption: &Encryption,
+    values: Vec<(&Bytes, i64, &mut Bytes)>,
+    limit: Duration,
+) -> Undecrypted {
+    let mut undecrypted = Undecrypted::new();
+    for (key, revision, value) in values {
+        match encryption.unseal_within(key, std::mem::take(value), limit).await {
+            Ok(opened) => *value = opened,
+            Err(why) => drop(undecrypted.insert((key.clone(), revision), Damage::Decryption(why))),
         }
     }
+    undecrypted
 }

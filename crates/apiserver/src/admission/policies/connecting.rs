@@ -8,7 +8,7 @@ use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
 use serde_json::json;
 
-use super::super::{Admission, Attributes, Operation, Plugin};
+use super::super::{Admission, Attributes, Operation, Plugin, unreadable};
 use super::rounds::Rounds;
 use crate::registry::{Registry, Write};
 use crate::request_info::parameters;
@@ -78,6 +78,7 @@ impl Admission {
             return Ok(());
         };
         let attributes = Attributes { write, operation: Operation::Connect, name, old: None };
+        unreadable::check(&self.plugins, registry, &attributes)?;
         let form = write.resource;
         for plugin in &self.plugins {
             match plugin {

@@ -18,7 +18,7 @@ use super::rounds::Rounds;
 use super::seen::{Conditions, Seen};
 use super::subject::{Subject, complete};
 use super::validating::variables_of;
-use super::{Compile, Policies, Policy, is_judged};
+use super::{Compile, Policies, Policy, apply_to};
 use crate::registry::Registry;
 
 pub(super) struct Compiled {
@@ -182,7 +182,7 @@ impl Policies {
         rounds: &mut Rounds,
     ) -> Result<(), Status> {
         let policies = self.mutating.about(attributes.write.resource);
-        if policies.is_empty() || !is_judged(attributes) {
+        if policies.is_empty() || !apply_to(attributes) {
             return Ok(());
         }
         let subject = Subject::new(registry, attributes, attributes.write.resource).await?;

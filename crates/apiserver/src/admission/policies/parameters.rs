@@ -99,6 +99,7 @@ fn select(
     namespace: &str,
 ) -> Result<Vec<Arc<Object>>, String> {
     let selector = LabelSelector::from_value(Some(selector)).map_err(|error| error.to_string())?;
+    registry.check_cached(resource.stored(), namespace).map_err(|error| error.to_string())?;
     let kind = registry.kind(resource.stored()).map_err(|status| status.message)?;
     let snapshot = registry.cache().snapshot(&kind);
     let all = snapshot.scan(namespace, None).map(|(_, object)| object);

@@ -17,7 +17,7 @@ use super::authority::Authority;
 use super::parameters::collect;
 use super::seen::{Conditions, Seen};
 use super::subject::Subject;
-use super::{Compile, Policies, Policy, is_judged};
+use super::{Compile, Policies, Policy, apply_to};
 use crate::registry::Registry;
 
 /// Longer messages of expressions are replaced.
@@ -196,7 +196,7 @@ impl Policies {
         value: &Value,
     ) -> Result<(), Status> {
         let policies = self.validating.about(attributes.write.resource);
-        if policies.is_empty() || !is_judged(attributes) {
+        if policies.is_empty() || !apply_to(attributes) {
             return Ok(());
         }
         let subject = Subject::new(registry, attributes, form).await?;

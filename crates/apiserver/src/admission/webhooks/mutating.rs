@@ -4,7 +4,6 @@ use apimachinery::status::{Status, quote};
 use apimachinery::{Value, patch};
 use serde_json::json;
 
-use super::super::policies::is_judged;
 use super::super::policies::rounds::Rounds;
 use super::super::policies::subject::{Subject, complete};
 use super::super::{Attributes, Operation};
@@ -24,7 +23,7 @@ impl Webhooks {
         rounds: &mut Rounds,
     ) -> Result<(), Status> {
         let webhooks = self.mutating.about(attributes.write.resource);
-        if webhooks.is_empty() || !is_judged(attributes) {
+        if webhooks.is_empty() || !super::apply_to(attributes) {
             return Ok(());
         }
         let subject = Subject::new(registry, attributes, attributes.write.resource).await?;

@@ -7,7 +7,6 @@ use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
 use futures_util::future::join_all;
 
-use super::super::policies::is_judged;
 use super::super::policies::subject::Subject;
 use super::super::{Attributes, Operation};
 use super::{Refusal, Webhooks};
@@ -25,7 +24,7 @@ impl Webhooks {
         value: &Value,
     ) -> Result<(), Status> {
         let webhooks = self.validating.about(attributes.write.resource);
-        if webhooks.is_empty() || !is_judged(attributes) {
+        if webhooks.is_empty() || !super::apply_to(attributes) {
             return Ok(());
         }
         let subject = Subject::new(registry, attributes, form).await?;
