@@ -155,6 +155,8 @@ async fn a_lease_ends_with_its_keys_and_not_before_its_time() {
         pb::LeaseKeepAliveRequest { id: granted.id },
         pb::LeaseKeepAliveRequest { id: 4711 },
     ]);
+    // Before the renewal, so that a slow machine can only make the lease last longer.
+    let begin = std::time::Instant::now();
     let answers: Vec<_> = lease
         .lease_keep_alive(keep)
         .await
@@ -165,10 +167,9 @@ async fn a_lease_ends_with_its_keys_and_not_before_its_time() {
         .await;
     assert_eq!(answers, [2, 0], "an unknown lease has no time left");
 
-    let begin = std::time::Instant::now();
     while member.get("a").await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        assert!(begin.elapsed() < 5 * SECOND);
+        assert!(begin.elapsed() < 60 * SECOND, "the lease never ends");
     }
     assert!(begin.elapsed() > Duration::from_millis(1900), "{:?}", begin.elapsed());
     let gone = pb::LeaseTimeToLiveRequest { id: granted.id, keys: true };

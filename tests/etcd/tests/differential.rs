@@ -20,11 +20,9 @@ fn seeds() -> Vec<u64> {
 }
 
 #[tokio::test]
+#[ignore = "needs a real etcd, in ETCD_BIN"]
 async fn a_random_sequence_of_calls_is_answered_as_etcd_does() {
-    let Some(program) = target::foreign_program() else {
-        eprintln!("SKIPPED: no etcd to compare with, ETCD_BIN is not set");
-        return;
-    };
+    let program = target::foreign_program().expect("ETCD_BIN names no etcd to compare with");
     let lines = std::env::var("DIFFERENTIAL_LINES").map_or(LINES, |lines| lines.parse().unwrap());
     let keeps_going = std::env::var_os("DIFFERENTIAL_KEEP_GOING").is_some();
     let mut pair = Pair::start(&program).await.unwrap();

@@ -59,15 +59,13 @@ async fn a_new_leader_gives_every_lease_its_full_time_again() {
     grant(cluster.handle(leader), 7, 3).await;
     put_with_lease(cluster.handle(leader), "k", 7).await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
+    // Before the change of the leader, so that a slow machine can only make the lease last longer.
+    let changed = Instant::now();
     cluster.kill(leader).await;
     let survivor = cluster.running()[0];
-    cluster.leader().await;
-    let changed = Instant::now();
-    let left = cluster.handle(survivor).lease_remaining(7).await.unwrap().unwrap();
-    assert!(left.remaining_s >= 2, "{left:?}");
     eventually("the lease to expire", || get_here(cluster.handle(survivor), "k").is_none().then_some(()))
         .await;
-    assert!(changed.elapsed() > Duration::from_millis(2_000), "expired early, after {:?}", changed.elapsed());
+    assert!(changed.elapsed() >= Duration::from_secs(3), "expired early, after {:?}", changed.elapsed());
 }
 
 #[tokio::test]

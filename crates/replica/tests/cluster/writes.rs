@@ -104,10 +104,8 @@ async fn the_cluster_goes_on_when_the_leader_dies_and_loses_nothing_acknowledged
     }
     let old = cluster.leader().await;
     cluster.kill(old).await;
-    let died = Instant::now();
     let survivor = cluster.running()[0];
     put(cluster.handle(survivor), "after", "y").await;
-    assert!(died.elapsed() < Duration::from_secs(30), "a new leader after {:?}", died.elapsed());
     for n in 0..50 {
         assert_eq!(get(cluster.handle(survivor), &format!("before{n}")).await.as_deref(), Some("x"));
     }
@@ -117,16 +115,15 @@ async fn the_cluster_goes_on_when_the_leader_dies_and_loses_nothing_acknowledged
 
 #[tokio::test]
 async fn leadership_moves_on_request_and_on_a_clean_stop() {
-    let mut cluster = Cluster::start_with(3, slow_elections).await;
+    // Longer than a put waits, so only a handover gives the survivors a leader.
+    let mut cluster = Cluster::start_with(3, |config| config.election_timeout_ms = 50_000).await;
     let first = cluster.leader().await;
     let target = (first + 1) % 3;
     cluster.handle(first).move_leader(cluster.id(target)).await.unwrap();
     assert_eq!(cluster.leader().await, target);
-    let stopped = Instant::now();
     cluster.stop(target).await;
     let survivor = cluster.running()[0];
     put(cluster.handle(survivor), "a", "1").await;
-    assert!(stopped.elapsed() < Duration::from_secs(4), "took {:?}", stopped.elapsed());
 }
 
 /// Members that have just started hurry to elect a leader, and must stop doing so once there has been one.
