@@ -30,6 +30,7 @@ use http::{Response, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use supervise::Tasks;
 
 use crate::authn::Refusal;
 use crate::chain::Origin;
@@ -87,14 +88,18 @@ struct State {
 }
 
 impl Audit {
-    pub(crate) fn open(config: &Config, metrics: metrics::Metrics) -> Result<Audit, StartError> {
+    pub(crate) fn open(
+        config: &Config,
+        metrics: metrics::Metrics,
+        tasks: &Tasks,
+    ) -> Result<Audit, StartError> {
         let audit = &config.audit;
         let policy = audit.policy_file.clone().map(|path| {
             Fresh::new(vec![path.clone()], move || Policy::read(&path))
                 .map_err(|why| StartError::Config(ConfigError::Usage(why)))
         });
         let policy = policy.transpose()?;
-        Ok(Audit { sinks: Arc::new(Sinks::open(audit, metrics)?), policy, routine: audit.routine })
+        Ok(Audit { sinks: Arc::new(Sinks::open(audit, metrics, tasks)?), policy, routine: audit.routine })
     }
 
     /// Waits until all events so far are in the log.

@@ -11,7 +11,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -122,7 +121,7 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
     let address = SocketAddr::new(config.bind_address, config.secure_port);
     let listener = TcpListener::bind(address).await.map_err(|source| RunError::Listen { address, source })?;
     let stop = CancellationToken::new();
-    stop_on_signal(stop.clone())?;
+    let _signals = supervise::cancel_on_signal(stop.clone()).map_err(RunError::Signals)?;
     let stopped = CancellationToken::new();
     info!(servers = config.etcd_servers.join(","), "waiting for the store");
     let starting = crate::start(config, store, stopped.clone());
@@ -158,19 +157,4 @@ fn store_tls(config: &Config) -> Result<Option<wire::ClientTls>, RunError> {
         return Ok(None);
     }
     Ok(Some(wire::ClientTls { ca_pem, cert_pem, key_pem, ..wire::ClientTls::default() }))
-}
-
-/// The first SIGTERM or SIGINT stops the server; a second one ends the process.
-fn stop_on_signal(stop: CancellationToken) -> Result<(), RunError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(RunError::Signals)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(RunError::Signals)?;
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        info!("stopping");
-        stop.cancel();
-    });
-    Ok(())
 }

@@ -191,6 +191,7 @@ async fn run(server: &ApiServer, check: Check) -> Result<(), String> {
         // The response itself shows that these are fine.
         Check::Ping | Check::Log => Ok(()),
         Check::FeedSynced => {
+            server.tasks().check().map_err(|failure| failure.to_string())?;
             server.registry().feed().check()?;
             server.registry().check_configuration().map_err(|error| error.to_string())
         }

@@ -71,6 +71,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
+use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
 
 pub use config::{
@@ -108,6 +109,7 @@ struct Inner {
     registry: registry::Registry,
     aggregation: aggregation::Aggregation,
     proxies: proxy::Proxies,
+    tasks: Tasks,
     /// A child of the token given to `start`; cancelled earlier if a listener drains.
     draining: CancellationToken,
     /// Cancelled when the objects that describe the server exist.
@@ -152,9 +154,10 @@ async fn start_unboxed(
     store: wire::Client,
     shutdown: CancellationToken,
 ) -> Result<ApiServer, StartError> {
+    let tasks = Tasks::new("API server");
     let metrics = metrics::Metrics::new();
     let authenticator = authn::Authenticator::new(&config)?;
-    let audit = audit::Audit::open(&config, metrics.clone())?;
+    let audit = audit::Audit::open(&config, metrics.clone(), &tasks)?;
     let authorizer = authz::Authorizer::new(&config)?;
     let mut readers = authorizer.readers();
     let secrets = Arc::new(authn::secret_tokens::SecretsWithoutToken::default());
@@ -162,7 +165,7 @@ async fn start_unboxed(
     let fairness = fairness::Fairness::new(&config, &metrics);
     readers.extend(fairness.reader());
     let proxies = proxy::Proxies::new(&config)?;
-    let registry = registry::Registry::start(store, &config, readers, shutdown.clone()).await?;
+    let registry = registry::Registry::start(store, &config, readers, &tasks, shutdown.clone()).await?;
     let server = ApiServer(Arc::new(Inner {
         fairness,
         cors: cors::Cors::new(&config)?,
@@ -176,24 +179,42 @@ async fn start_unboxed(
         registry,
         aggregation: aggregation::Aggregation::default(),
         proxies,
+        tasks,
         draining: shutdown.child_token(),
         described: CancellationToken::new(),
         config,
     }));
-    default_objects::ensure(&server).await?;
-    tokio::spawn(definitions::keeper::run(server.clone()));
-    tokio::spawn(aggregation::keeper::run(server.clone()));
-    tokio::spawn(admission::policies::types::run(server.clone()));
-    tokio::spawn(default_objects::describe(server.clone()));
-    tokio::spawn(default_objects::keep_authentication(server.clone()));
-    tokio::spawn(fairness::run(server.clone()));
-    tokio::spawn(authn::secret_tokens::run(server.clone(), secrets));
-    tokio::spawn(authn::last_uses::run(server.clone()));
+    tokio::select! {
+        ensured = default_objects::ensure(&server) => ensured?,
+        failure = server.tasks().failed() => return Err(StartError::Bootstrap(failure.to_string())),
+    }
+    server.keep_running("CRD controller", definitions::keeper::run);
+    server.keep_running("APIService controller", aggregation::keeper::run);
+    server.keep_running("type checks of policies", admission::policies::types::run);
+    server.keep_running("default objects", default_objects::describe);
+    server.keep_running("published CAs", default_objects::keep_authentication);
+    server.keep_running("flow control", fairness::run);
+    server
+        .keep_running("tokens in Secrets", move |server| authn::secret_tokens::run(server, secrets.clone()));
+    server.keep_running("last uses of tokens", authn::last_uses::run);
     server.0.health.set_started();
     Ok(server)
 }
 
 impl ApiServer {
+    /// Runs `work` in a task, and again after a panic.
+    fn keep_running<F>(&self, name: &'static str, work: impl Fn(ApiServer) -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let server = self.clone();
+        self.tasks().spawn_restarting(name, move || work(server.clone()));
+    }
+
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.0.tasks
+    }
+
     pub(crate) fn config(&self) -> &Config {
         &self.0.config
     }

@@ -24,6 +24,7 @@ use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use outbound::{Endpoint, Options, Trust};
+use supervise::Tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
@@ -61,6 +62,7 @@ pub(crate) struct Proxies {
     pods: Endpoint,
     /// Limits upgraded connections.
     places: Arc<Semaphore>,
+    sessions: Tasks,
 }
 
 impl Proxies {
@@ -70,6 +72,7 @@ impl Proxies {
             kubelets: Kubelets::new(config)?,
             pods: Endpoint::new(Options { url, trust: Trust::Anyone, ..Options::default() })?,
             places: Arc::new(Semaphore::new(UPGRADED_MAX)),
+            sessions: Tasks::new("proxies"),
         })
     }
 
@@ -164,7 +167,7 @@ impl Passage {
         let answer = endpoint.send(request).await.map_err(Failure::Server)?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             return match client.zip(place) {
-                Some((client, place)) => Ok(switch(answer, client, place, session)),
+                Some((client, place)) => Ok(switch(&proxies.sessions, answer, client, place, session)),
                 None => Err(Failure::Refused(Status::internal("this connection cannot be upgraded"))),
             };
         }
@@ -187,6 +190,7 @@ impl Passage {
 
 /// Responds with 101 and connects both streams after the upgrade.
 fn switch(
+    tasks: &Tasks,
     mut answer: Response<Body>,
     client: OnUpgrade,
     place: OwnedSemaphorePermit,
@@ -201,7 +205,7 @@ fn switch(
         },
         Session::answer,
     );
-    tokio::spawn(async move {
+    tasks.spawn_isolated("upgraded connection", async move {
         let _place = place;
         let both =
             tokio::try_join!(client.map_err(outbound::BoxError::from), outbound::upgraded(&mut answer));

@@ -20,6 +20,7 @@ use apimachinery::kinds::{Catalog, Resource};
 use apimachinery::status::{GroupKind, GroupResource, Status};
 use apimachinery::{Value, json, managed_fields};
 use outbound::Webhooks;
+use supervise::Tasks;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -137,6 +138,7 @@ impl Registry {
         store: wire::Client,
         config: &Config,
         mut readers: Vec<Arc<dyn Reader>>,
+        tasks: &Tasks,
         shutdown: CancellationToken,
     ) -> Result<Registry, StartError> {
         let admission = Admission::new(config).map_err(ConfigError::Usage)?;
@@ -149,16 +151,21 @@ impl Registry {
         readers.extend(admission.readers());
         let feed = Feed::new(storage.clone(), cache.clone(), readers);
         let mut synced = feed.subscribe();
-        tokio::spawn(feed.clone().run(shutdown.clone()));
-        tokio::spawn(compaction::run(storage.clone(), config.etcd_compaction_interval, shutdown.clone()));
+        tasks.spawn_until("feed", &shutdown, feed.clone().run(shutdown.clone()));
+        let (compacted, interval, stop) =
+            (storage.clone(), config.etcd_compaction_interval, shutdown.clone());
+        tasks.spawn_restarting("compaction", move || {
+            compaction::run(compacted.clone(), interval, stop.clone())
+        });
         tokio::select! {
             () = shutdown.cancelled() => return Err(StartError::Stopped),
+            failure = tasks.failed() => return Err(StartError::Store(failure.to_string())),
             synced = synced.wait_for(|revision| *revision > 0) => {
                 synced.map_err(|_| StartError::Stopped)?;
             }
         }
         Ok(Registry {
-            store_revision: StoreRevision::start(storage.clone(), shutdown),
+            store_revision: StoreRevision::start(storage.clone(), tasks, shutdown),
             webhooks: Webhooks::new(services::resolver(cache.clone())),
             storage,
             cache,

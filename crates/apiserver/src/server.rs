@@ -27,7 +27,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tower::util::BoxCloneSyncService;
 use tracing::{debug, info, warn};
 
@@ -52,6 +51,9 @@ pub(crate) struct InProcess;
 pub enum ServeError {
     #[error("the listener has no local address")]
     Listener(#[source] std::io::Error),
+    /// The server would answer from caches that no longer follow the store.
+    #[error(transparent)]
+    Task(#[from] supervise::Failure),
 }
 
 impl ApiServer {
@@ -76,18 +78,20 @@ impl ApiServer {
         info!(%address, "serving HTTPS");
         let acceptor = TlsAcceptor::from(tls);
         let places = Arc::new(Semaphore::new(self.config().connections_max));
-        let connections = TaskTracker::new();
+        let connections = self.tasks().group();
         let drain = self.drain_signal(shutdown);
         let cut = CancellationToken::new();
         let _cut_at_the_latest = cut.clone().drop_guard();
+        let mut failed = pin!(self.tasks().failed());
         loop {
             let accepted = tokio::select! {
                 () = drain.cancelled() => break,
+                failure = &mut failed => return Err(failure.into()),
                 accepted = accept(&listener, &places) => accepted,
             };
             let Some((stream, peer, place)) = accepted else { continue };
             let (server, acceptor, drain, cut) = (self.clone(), acceptor.clone(), drain.clone(), cut.clone());
-            connections.spawn(async move {
+            connections.spawn_isolated("connection", async move {
                 tokio::select! {
                     () = server.connection(stream, peer, acceptor, drain) => {}
                     () = cut.cancelled() => debug!(%peer, "connection dropped"),
@@ -96,7 +100,6 @@ impl ApiServer {
             });
         }
         drop(listener);
-        connections.close();
         if tokio::time::timeout(Duration::from_secs(DRAIN_S_MAX), connections.wait()).await.is_err() {
             warn!(%address, "connections were still open after {DRAIN_S_MAX} s and are dropped");
         }
@@ -128,7 +131,7 @@ impl ApiServer {
         let drain = CancellationToken::new();
         let server = self.clone();
         let signal = drain.clone();
-        tokio::spawn(async move {
+        self.tasks().spawn("drain", async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = server.shutdown().cancelled() => {}

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use supervise::Tasks;
 
 use apimachinery::status::Status;
 use http::{Request, Response};
@@ -54,11 +55,11 @@ fn refuse_all<'a>(
 ) -> BoxFuture<'a, Infallible> {
     Box::pin(async move {
         let acceptor = TlsAcceptor::from(tls.clone());
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("API server"));
         loop {
             let Some((stream, _, place)) = accept(listener, &places).await else { continue };
             let (acceptor, over) = (acceptor.clone(), over.clone());
-            tokio::spawn(async move {
+            tasks.spawn_isolated("connection before the start", async move {
                 connection(stream, acceptor, over).await;
                 drop(place);
             });

@@ -3,6 +3,7 @@
 //! Invariant: the read begins after the call, so its revision includes every write that the caller can know of.
 //! Not here: waiting until the feed has reached it (feed.rs).
 
+use supervise::Tasks;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -19,9 +20,9 @@ pub(crate) struct StoreRevision {
 }
 
 impl StoreRevision {
-    pub(crate) fn start(storage: Storage, shutdown: CancellationToken) -> StoreRevision {
+    pub(crate) fn start(storage: Storage, tasks: &Tasks, shutdown: CancellationToken) -> StoreRevision {
         let (questions, waiting) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(answer(storage, waiting, shutdown));
+        tasks.spawn("store revision", answer(storage, waiting, shutdown));
         StoreRevision { questions }
     }
 

@@ -87,7 +87,7 @@ pub(crate) struct Running {
     clients: tokio::task::JoinSet<Result<()>>,
     /// Cancelled to stop the API server, after the scheduler and the controllers have ended.
     serving: CancellationToken,
-    api_ended: tokio::task::JoinHandle<Result<()>>,
+    api_ended: oneshot::Receiver<Result<()>>,
 }
 
 impl Plan {
@@ -141,7 +141,7 @@ impl Running {
                 bail!("stopped before it served");
             }
         };
-        let api_ended = tokio::spawn({
+        let api_ended = supervise::Tasks::new("member").spawn_with_result("API server", {
             // If the API server ends, the drop guard stops the other parts.
             let (api, serving, ended) = (api.clone(), serving.clone(), ended.clone());
             async move {
@@ -166,7 +166,8 @@ impl Running {
             first_failure = first_failure.and(finished.unwrap_or_else(panicked));
         }
         self.serving.cancel();
-        first_failure = first_failure.and(self.api_ended.await.unwrap_or_else(panicked));
+        first_failure = first_failure
+            .and(self.api_ended.await.unwrap_or_else(|_| Err(anyhow!("the API server panicked"))));
         self.shutdown.cancel();
         let store = self.store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")));
         first_failure.and(store)

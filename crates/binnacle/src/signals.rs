@@ -3,6 +3,7 @@
 //! The first signal starts an orderly shutdown. A second one ends the process at once with status 130.
 
 use anyhow::{Context, Result};
+use supervise::Tasks;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -10,6 +11,8 @@ use tokio_util::sync::CancellationToken;
 /// A token that is cancelled by the first signal.
 pub(crate) struct Stop {
     token: CancellationToken,
+    /// They run until the process ends.
+    tasks: Tasks,
 }
 
 impl Stop {
@@ -18,19 +21,20 @@ impl Stop {
         let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
         let cancelled = token.clone();
-        tokio::spawn(async move {
+        let tasks = Tasks::new("program");
+        tasks.spawn_isolated("signals", async move {
             tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             cancelled.cancel();
             tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             std::process::exit(130);
         });
-        Ok(Stop { token })
+        Ok(Stop { token, tasks })
     }
 
     /// Also stops when standard input closes, which happens when the parent process ends.
     pub(crate) fn with_parent(self) -> Stop {
         let token = self.token.clone();
-        tokio::spawn(async move {
+        self.tasks.spawn_isolated("standard input", async move {
             let mut sink = [0u8; 64];
             let mut stdin = tokio::io::stdin();
             while matches!(stdin.read(&mut sink).await, Ok(1..)) {}

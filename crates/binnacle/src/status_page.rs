@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use kubeclient::KubeConfig;
+use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
@@ -70,7 +71,7 @@ fn start(
     let token = statuspage::new_token();
     let link = format!("http://{}/#token={token}", by_name(address));
     let config = statuspage::Config { api: config.endpoint_all()?, store, token };
-    tokio::spawn(async move {
+    Tasks::new("status page").spawn("listener", async move {
         if let Err(error) = statuspage::serve(listener, config, shutdown).await {
             tracing::warn!(%error, "the status page is not served");
         }

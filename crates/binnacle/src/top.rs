@@ -120,7 +120,7 @@ async fn live(
     stop: &mut signals::Stop,
 ) -> Result<()> {
     let screen = Screen::open()?;
-    let mut keys = terminal::keys();
+    let (mut keys, _reading) = terminal::keys();
     let mut resized = terminal::resized()?;
     let mut frames = interval(FRAME);
     let mut asking = pin!(ask(&client, &members));

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use clap::Parser;
 use kubeclient::{Client, KubeConfig, Transport};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Config, PodRanges, Selection, Signer};
@@ -86,13 +85,7 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     runtime.block_on(async {
         let transport = Transport::connect(kubeconfig.endpoint(flags.context.as_deref())?)?;
         let shutdown = CancellationToken::new();
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let stop = shutdown.clone();
-        tokio::spawn(async move {
-            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-            stop.cancel();
-        });
+        let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, "binnacle-controllers");
         let nodes = crate::simulate_nodes(client.clone(), &identity, false, flags.nodes, shutdown.clone());
         futures_util::future::join(nodes, crate::run(client.clone(), config, shutdown)).await;

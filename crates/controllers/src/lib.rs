@@ -77,6 +77,7 @@ mod test_cluster;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use kubeclient::{Client, EventRecorder, Handover, LeaderConfig, LeaderElector, Term};
 use tokio_util::sync::CancellationToken;
@@ -126,7 +127,7 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
     let ended = term.ended().clone();
     let recorder = EventRecorder::start(&client, "binnacle-controllers", &config.identity, ended.clone());
     let recorder = recorder.for_controllers();
-    let mut held = takeover::follow(&client, ended.clone());
+    let (mut held, mut following) = takeover::follow(&client, ended.clone());
     let settings = Settings {
         root_ca_pem: config.root_ca_pem,
         signer: config.signer,
@@ -136,7 +137,10 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
     loop {
         tokio::select! {
             () = ended.cancelled() => return Handover::ReleaseLease,
-            free = held.wait_for(|held| *held == Some(false)) => if free.is_err() { return Handover::ReleaseLease },
+            is_free = held.wait_for(|held| *held == Some(false)).map(|free| free.is_ok()) => if !is_free {
+                following.join().await;
+                return Handover::ReleaseLease;
+            },
         }
         let turn = ended.child_token();
         let controllers = config.controllers.controllers();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apimachinery::{Value, time};
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions};
+use supervise::Task;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 const LEASE_S: i64 = 15;
 
 /// Reports whether another manager holds the Lease; `None` until that is known. The task ends with `term`.
-pub(crate) fn follow(client: &Client, term: CancellationToken) -> watch::Receiver<Option<bool>> {
+pub(crate) fn follow(client: &Client, term: CancellationToken) -> (watch::Receiver<Option<bool>>, Task<()>) {
     let (held, receiver) = watch::channel(None);
     let options = InformerOptions {
         field_selector: format!("metadata.name={NAME}"),
@@ -28,8 +29,7 @@ pub(crate) fn follow(client: &Client, term: CancellationToken) -> watch::Receive
         ..InformerOptions::default()
     };
     let leases = Informer::start(Kind::Lease.api_in(client, "kube-system"), options, term);
-    tokio::spawn(observe(leases, held));
-    receiver
+    (receiver, Task::spawn("Lease of kube-controller-manager", observe(leases, held)))
 }
 
 async fn observe(mut leases: Informer, held: watch::Sender<Option<bool>>) {

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::task::JoinHandle;
+use supervise::Task;
 use tokio_stream::StreamExt;
 use tonic::{Code, Status};
 use wire::etcdserverpb::{
@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct SessionLease {
     pub(crate) id: i64,
     /// The renewing task. It ends when the lease is lost.
-    renewing: JoinHandle<()>,
+    renewing: Task<()>,
 }
 
 impl SessionLease {
@@ -29,7 +29,7 @@ impl SessionLease {
         let call = client.lease_grant(session.request(LeaseGrantRequest { ttl: ttl_s, id: 0 }));
         let granted = session.call(call).await?;
         let (session, id) = (session.clone(), granted.id);
-        let renewing = tokio::spawn(async move {
+        let renewing = Task::spawn("lease renewal", async move {
             let mut expiry = LeaseExpiry::new(granted.ttl);
             tokio::time::sleep(expiry.ttl / 3).await;
             // Ends when the lease has expired or cannot be renewed any more.
@@ -42,12 +42,12 @@ impl SessionLease {
 
     /// Waits until the lease has expired or was revoked.
     pub(crate) async fn lost(&mut self) {
-        let _ = (&mut self.renewing).await;
+        self.renewing.join().await;
     }
 
     /// Revokes the lease, which deletes its keys. If no member answers, the lease expires later.
     pub(crate) async fn release(self, session: &Session) {
-        self.renewing.abort();
+        drop(self.renewing);
         let mut client = session.client.lease.clone();
         let _ = session.call(client.lease_revoke(session.request(LeaseRevokeRequest { id: self.id }))).await;
     }

@@ -12,7 +12,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use apimachinery::{meta, time};
 use serde_json::json;
-use tokio::sync::mpsc;
+use supervise::Tasks;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -71,14 +72,18 @@ impl EventRecorder {
         shutdown: CancellationToken,
     ) -> EventRecorder {
         let (queue, events) = mpsc::channel(QUEUE_MAX);
-        let writer = Writer {
-            series_api: client.api("events.k8s.io", "v1", "events"),
-            counted_api: client.api("", "v1", "events"),
-            series: HashMap::new(),
-            notes: HashMap::new(),
-            allowances: counted::Allowances::default(),
-        };
-        tokio::spawn(writer.run(events, shutdown));
+        let (client, events) = (client.clone(), Arc::new(Mutex::new(events)));
+        Tasks::new("event recorder").spawn_restarting("event writer", move || {
+            let writer = Writer {
+                series_api: client.api("events.k8s.io", "v1", "events"),
+                counted_api: client.api("", "v1", "events"),
+                series: HashMap::new(),
+                notes: HashMap::new(),
+                allowances: counted::Allowances::default(),
+            };
+            let (events, shutdown) = (events.clone(), shutdown.clone());
+            async move { writer.run(&mut *events.lock().await, shutdown).await }
+        });
         EventRecorder { queue, is_counted: false, controller: controller.into(), instance: instance.into() }
     }
 
@@ -185,14 +190,16 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, mut events: mpsc::Receiver<(Value, bool)>, shutdown: CancellationToken) {
+    async fn run(mut self, events: &mut mpsc::Receiver<(Value, bool)>, shutdown: CancellationToken) {
         let mut writes = JoinSet::new();
         let mut finish = tokio::time::interval(Duration::from_secs(60));
         finish.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                Some(_) = writes.join_next() => {}
+                Some(written) = writes.join_next() => if let Err(error) = written {
+                    tracing::error!(%error, "failed to write an event");
+                },
                 event = events.recv(), if writes.len() < WRITERS_MAX => {
                     let Some((event, is_counted)) = event else { break };
                     if let Some(event) = self.observe(event, is_counted) {

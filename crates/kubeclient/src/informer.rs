@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::meta;
+use supervise::Task;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +56,7 @@ pub enum InformerEvent {
 pub struct Informer {
     events: mpsc::Receiver<InformerEvent>,
     resource_version: watch::Receiver<String>,
+    reflector: Task<()>,
 }
 
 impl Informer {
@@ -71,13 +73,17 @@ impl Informer {
             watch_list: true,
             sink: EventSink { sender, observed },
         };
-        tokio::spawn(reflector.run(shutdown));
-        Informer { events, resource_version }
+        Informer { events, resource_version, reflector: Task::spawn("informer", reflector.run(shutdown)) }
     }
 
-    /// The next event; `None` after the informer has stopped. Cancel safe.
+    /// The next event; `None` after the informer has stopped. A panic of its task continues here, so
+    /// that no reader takes an outdated cache for a quiet one. Cancel safe.
     pub async fn next(&mut self) -> Option<InformerEvent> {
-        self.events.recv().await
+        let event = self.events.recv().await;
+        if event.is_none() {
+            self.reflector.join().await;
+        }
+        event
     }
 
     /// The next event if one is already queued.

@@ -18,6 +18,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::Duration;
 
 use mvcc::{Revision, Row};
+use supervise::panic_text;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ use crate::planted::{self, Bug};
 use crate::raft_types::next_index;
 use crate::scrub::{ScrubPace, Scrubber};
 use crate::state::State;
-use crate::state_file::{Position, StateFile, panic_text};
+use crate::state_file::{Position, StateFile};
 use crate::surroundings::Latency;
 use handle::Message;
 

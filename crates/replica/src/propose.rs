@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use mvcc::Applied;
+use supervise::Tasks;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -57,7 +58,7 @@ pub(crate) struct Forwarder {
 impl Forwarder {
     pub(crate) fn start(task: ForwardTask, shutdown: CancellationToken) -> Forwarder {
         let (sender, receiver) = mpsc::channel(QUEUE_PROPOSALS_MAX);
-        tokio::spawn(async move {
+        task.tasks.clone().spawn("forwarding", async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = task.run(receiver) => {}
@@ -78,6 +79,7 @@ pub(crate) struct ForwardTask {
     pub peers: Arc<Peers>,
     pub waiters: Arc<Waiters>,
     pub leadership: watch::Receiver<Leadership>,
+    pub tasks: Tasks,
 }
 
 /// An open stream to a leader. Dropping `frames` closes it.
@@ -141,7 +143,7 @@ impl ForwardTask {
                 return None;
             }
         };
-        tokio::spawn(refusals(answers, self.waiters.clone()));
+        self.tasks.spawn("refusals of the leader", refusals(answers, self.waiters.clone()));
         Some(Stream { leader, frames })
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver;
+use supervise::Tasks;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -68,12 +69,13 @@ pub(crate) struct Rounds {
     pub counters: Arc<Counters>,
     pub leadership: watch::Receiver<Leadership>,
     pub quarantined: Arc<AtomicBool>,
+    pub tasks: Tasks,
 }
 
 impl ReadIndex {
     pub(crate) fn start(rounds: Rounds, shutdown: CancellationToken) -> ReadIndex {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(rounds.run(receiver, shutdown));
+        rounds.tasks.clone().spawn("read index", rounds.run(receiver, shutdown));
         ReadIndex { sender }
     }
 
@@ -146,7 +148,7 @@ impl Rounds {
         if later.is_empty() {
             return;
         }
-        tokio::spawn(async move {
+        self.tasks.spawn_isolated("reads that wait for apply", async move {
             // The waiters' own timeouts end this, because the watch lives as long as the member.
             if tokio::time::timeout(Duration::from_secs(60), applied.wait_for(|next| *next > index))
                 .await

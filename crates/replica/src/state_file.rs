@@ -10,7 +10,6 @@
 //! Not here: the tables and their rows (rows.rs), creating and compacting a file (new_file.rs), when to flush
 //! (flusher.rs), what rows mean (mvcc).
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use bytes::Bytes;
 use mvcc::{Records, RecordsError, Revision, Row, ScanBound, Scanned};
 use parking_lot::RwLock;
 use redb::{AccessGuard, Database, Durability};
+use supervise::panic_text;
 use wal::Disk;
 
 use self::new_file::create;
@@ -76,11 +76,6 @@ pub(crate) fn or_damaged<T, E: From<StateFileError>>(
     catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|panic| {
         Err(StateFileError::Panic { path: path.to_owned(), reason: panic_text(&*panic).to_owned() }.into())
     })
-}
-
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given")
 }
 
 /// An open state file. Cheap to read from any thread.

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 
 use apimachinery::Value;
 use clap::Parser;
+use futures_util::future::OptionFuture;
 use kubeclient::{Client, KubeConfig, Transport};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -140,29 +140,22 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
             transport = throttled(transport, rate);
         }
         let shutdown = CancellationToken::new();
-        let (mut terminate, mut interrupt) =
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let stop = shutdown.clone();
-        tokio::spawn(async move {
-            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-            stop.cancel();
-        });
+        let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, "binnacle-scheduler");
         let server = server(&flags, &client, &monitor, settings.to_value()).await?;
         let serving = CancellationToken::new();
-        let served = server.map(|server| tokio::spawn(server.serve(serving.clone())));
         let stopping = monitor.clone();
-        let stop = shutdown.clone();
-        tokio::spawn(async move {
-            stop.cancelled().await;
-            stopping.set_stopping();
-        });
         let config = Config { identity, settings, monitor, ..Config::default() };
-        crate::run(client, config, shutdown).await;
-        serving.cancel();
-        if let Some(served) = served {
-            served.await?;
-        }
+        let scheduling = async {
+            crate::run(client, config, shutdown.clone()).await;
+            serving.cancel();
+        };
+        let reporting = async {
+            shutdown.cancelled().await;
+            stopping.set_stopping();
+        };
+        let served = OptionFuture::from(server.map(|server| server.serve(serving.clone())));
+        tokio::join!(scheduling, serving.run_until_cancelled(reporting), served);
         Ok(())
     })
 }

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kubeclient::{Client, Error, Patch, Term};
 use serde_json::{Value, json};
+use supervise::Tasks;
 use tokio::time::Instant;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use crate::cycle::Cycle;
@@ -60,7 +60,7 @@ pub(crate) struct Timing {
 pub(crate) struct Records {
     client: Client,
     term: Term,
-    tasks: TaskTracker,
+    tasks: Tasks,
     waiting: Arc<Mutex<Waiting>>,
 }
 
@@ -89,7 +89,7 @@ impl Waiting {
 }
 
 impl Records {
-    pub(crate) fn new(client: Client, term: Term, tasks: TaskTracker) -> Records {
+    pub(crate) fn new(client: Client, term: Term, tasks: Tasks) -> Records {
         Records { client, term, tasks, waiting: Arc::default() }
     }
 
@@ -137,7 +137,7 @@ impl Records {
         for _ in 0..wanted.min(WRITERS_MAX - waiting.writers) {
             waiting.writers += 1;
             let records = self.clone();
-            self.tasks.spawn(async move {
+            self.tasks.spawn("decision writer", async move {
                 while let Some(record) = records.next() {
                     records.term.ended().run_until_cancelled(records.write(record)).await;
                 }

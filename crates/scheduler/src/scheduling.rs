@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use kubeclient::{Client, EventRecorder, Handover, InformerEvent, Term};
+use supervise::Tasks;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
 use crate::Config;
@@ -67,7 +67,7 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
     let name = settings.profiles.first().map(|profile| profile.scheduler_name.clone()).unwrap_or_default();
     let instance = format!("{name}-{}", config.identity);
     let (sender, reports) = mpsc::channel(config.bindings_in_flight_max.max(1));
-    let tasks = TaskTracker::new();
+    let tasks = Tasks::new("scheduler");
     let left = pending.clone();
     let writer = Writer {
         recorder: EventRecorder::start(&client, &name, &instance, ended.clone()),
@@ -98,8 +98,11 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
         monitored_ms: 0,
     };
     info!("scheduling");
-    scheduling.run(ended).await;
-    tasks.close();
+    tokio::select! {
+        () = scheduling.run(ended) => {}
+        // The pod of that task would stay assumed for ever.
+        failure = tasks.failed() => std::panic::resume_unwind(Box::new(failure.to_string())),
+    }
     tasks.wait().await;
     if left.is_empty() { Handover::ReleaseLease } else { Handover::LetLeaseExpire }
 }

@@ -20,6 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use kubeclient::Client;
+use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -76,7 +77,7 @@ impl Server {
 
     /// Serves until `shutdown`.
     pub(crate) async fn serve(self, shutdown: CancellationToken) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("scheduler"));
         if let Ok(address) = self.listener.local_addr() {
             info!(%address, "serving metrics and health");
         }
@@ -92,7 +93,7 @@ impl Server {
                 }
             };
             let (acceptor, pages, shutdown) = (self.acceptor.clone(), self.pages.clone(), shutdown.clone());
-            tokio::spawn(async move {
+            tasks.spawn_isolated("connection", async move {
                 shutdown.run_until_cancelled(connection(stream, acceptor, pages)).await;
                 drop(place);
             });

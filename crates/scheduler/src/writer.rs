@@ -15,9 +15,9 @@ use std::time::Duration;
 use apimachinery::meta;
 use kubeclient::{Client, DeleteOptions, Error, EventRecorder, EventType, Patch, RecordedEvent, Term};
 use serde_json::{Value, json};
+use supervise::Tasks;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use crate::decision::shortened;
@@ -102,7 +102,7 @@ pub(crate) struct Writer {
     pub(crate) reports: mpsc::Sender<Report>,
     pub(crate) pending: PendingBindings,
     /// All tasks that write, so that the term can wait for them.
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     pub(crate) term: Term,
     pub(crate) records: Records,
     pub(crate) monitor: Monitor,
@@ -113,7 +113,7 @@ impl Writer {
     /// Binds the pod to the chosen node in a task, which reports the outcome.
     pub(crate) fn bind(&self, node: String, record: Record) {
         let writer = self.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn("binding", async move {
             let pod = record.pod.clone();
             let result = match writer.bind_until_outcome_known(&pod, &node).await {
                 BindingOutcome::Known(result) => result,
@@ -141,7 +141,7 @@ impl Writer {
     /// Writes the prerequisites of a binding in a task, which reports the stored objects.
     pub(crate) fn prepare(&self, pod: Arc<Pod>, node: String, plan: Plan) {
         let writer = self.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn("binding preparation", async move {
             // Informs others, such as autoscalers, where the pod will run; the binding does not depend on it.
             let nominated = json!({"metadata": {"uid": &*pod.uid}, "status": {"nominatedNodeName": node}});
             let writes = async {
@@ -185,7 +185,7 @@ impl Writer {
     /// Releases the devices of a ResourceClaim in a task. If that fails, a later attempt of the pod does it again.
     pub(crate) fn deallocate(&self, claim: Arc<Value>) {
         let writer = self.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn("claim deallocation", async move {
             let written = writer.term.ended().run_until_cancelled(take_back(&writer.client, &claim)).await;
             if let Some(Err(error)) = written {
                 debug!(claim = meta::of(&claim).name(), %error, "cannot deallocate a claim");
@@ -196,7 +196,7 @@ impl Writer {
     /// Evicts a pod from its node for another pod, in a task.
     pub(crate) fn evict(&self, victim: Arc<Pod>, preemptor: Arc<Pod>, node: String) {
         let writer = self.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn("preemption", async move {
             let evicted = writer.term.ended().run_until_cancelled(writer.delete(&victim, &preemptor)).await;
             match evicted {
                 None => {}

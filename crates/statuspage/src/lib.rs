@@ -23,6 +23,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use kubeclient::{Body, BoxError, Endpoint, EndpointError, Transport, full_body};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +91,7 @@ async fn serve_unboxed(
         token: Sha256::digest(config.token.as_bytes()).into(),
         members: Members::new(config.store),
     });
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("status page"));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
         let stream = tokio::select! {
@@ -106,7 +107,7 @@ async fn serve_unboxed(
         };
         let connection = connection(server.clone(), stream);
         let shutdown = shutdown.clone();
-        tokio::spawn(async move {
+        tasks.spawn_isolated("connection", async move {
             let _place = place;
             shutdown.run_until_cancelled(connection).await;
         });

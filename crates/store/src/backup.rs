@@ -52,7 +52,7 @@ pub(crate) async fn stream(handle: &replica::Handle, context: Arc<Context>) -> R
     let begin = Instant::now();
     let frozen = handle.frozen().await.map_err(frozen_failed)?;
     let (sender, receiver) = mpsc::channel(BLOBS_WAITING_MAX);
-    let work = tokio::spawn(async move {
+    let work = context.tasks.clone().spawn_with_result("snapshot", async move {
         let _slot = slot;
         let made = make(&context, frozen, &sender).await;
         match &made {
@@ -66,7 +66,7 @@ pub(crate) async fn stream(handle: &replica::Handle, context: Arc<Context>) -> R
     let end = stream::once(work).filter_map(async |ended| match ended {
         Ok(Ok(())) => None,
         Ok(Err(status)) => Some(Err(status)),
-        Err(panic) => Some(Err(failed(&panic))),
+        Err(_) => Some(Err(failed(&"it was interrupted"))),
     });
     Ok(Box::pin(ReceiverStream::new(receiver).chain(end)))
 }

@@ -8,6 +8,7 @@ use http::{HeaderMap, header::AUTHORIZATION};
 use mvcc::{Caller, Command, Reply};
 use prost::encoding::encoded_len_varint;
 use replica::{Handle, Identity, Leadership};
+use supervise::Tasks;
 use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
@@ -88,6 +89,8 @@ pub(crate) struct Context {
     /// Limits the number of snapshots that are streamed at a time.
     pub exports: Arc<Semaphore>,
     pub shutdown: CancellationToken,
+    /// Tasks of streams and requests. The member's other tasks are groups of them.
+    pub tasks: Tasks,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -103,6 +106,7 @@ impl Context {
             passwords: Passwords::new(config.surroundings.clone()),
             write_queue: FairQueue::default(),
             exports: backup::slots(),
+            tasks: Tasks::new("store"),
             gate,
             config,
             shutdown,

@@ -106,7 +106,7 @@ impl Election for ElectionService {
         let queue = Queue::new(self.context.clone(), (credentials, connection), &request.name);
         let (answers, receiver) = mpsc::channel(1);
         let context = self.context.clone();
-        tokio::spawn(async move {
+        self.context.tasks.spawn_isolated("election observer", async move {
             let end = tokio::select! {
                 status = observe(&context, &queue, &answers) => status,
                 () = answers.closed() => return,

@@ -108,7 +108,7 @@ impl HttpService {
         if page && access::allowed_origin(&context.config, request.headers()).is_none() {
             return answer(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", "Forbidden\n");
         }
-        websocket::open(&self.gateway, path, request, context.shutdown.clone())
+        websocket::open(&self.gateway, path, request, &context.tasks, context.shutdown.clone())
     }
 
     /// Versions of etcd that this program, the cluster and the storage correspond to.

@@ -76,7 +76,7 @@ impl Lease for LeaseService {
         let (credentials, requests) = self.context.precheck_owned(request, Learner::Refuses)?;
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
         let context = self.context.clone();
-        tokio::spawn(async move {
+        self.context.tasks.spawn_isolated("lease renewals", async move {
             let ids =
                 requests.map(|request| request.map(|request| request.id).map_err(services::refused_message));
             let end = tokio::select! {

@@ -8,7 +8,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use mvcc::{Caller, Command, MemberAttributes};
 use replica::{Handle, PeerTls};
-use tokio::task::JoinHandle;
+use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -62,8 +62,9 @@ pub struct Store {
     services: Services,
     client_urls: Vec<Url>,
     shutdown: CancellationToken,
-    tasks: Vec<JoinHandle<()>>,
-    serving: JoinHandle<()>,
+    background: Tasks,
+    /// Listeners and connections.
+    serving: Tasks,
     stop_serving: CancellationToken,
 }
 
@@ -123,18 +124,17 @@ async fn start_unboxed(mut config: Config, shutdown: CancellationToken) -> Resul
     let context = Arc::new(Context::new(handle.clone(), config, shutdown.clone()));
     let internals = Internals { context: context.clone(), handle };
     let services = Services::new(context.clone());
-    let tasks = background(&internals);
+    let background = background(&internals);
     let stop_serving = CancellationToken::new();
     let serving =
         serve::serve(internals.clone(), services.clone(), listeners, client_tls, stop_serving.clone());
-    let serving = tokio::spawn(serving);
     tracing::info!(
         member_id = %format!("{:x}", identity.member_id),
         cluster_id = %format!("{:x}", identity.cluster_id),
         client_urls = %urls_text(&client_urls),
         "member started"
     );
-    Ok(Store { internals, services, client_urls, shutdown, tasks, serving, stop_serving })
+    Ok(Store { internals, services, client_urls, shutdown, background, serving, stop_serving })
 }
 
 fn peer_tls(config: &Config) -> Result<Option<PeerTls>, TlsError> {
@@ -179,19 +179,20 @@ async fn listen(config: &Config) -> Result<Vec<Listener>, ListenError> {
 }
 
 /// Starts the background tasks, which end at shutdown.
-fn background(internals: &Internals) -> Vec<JoinHandle<()>> {
+fn background(internals: &Internals) -> Tasks {
     let Internals { context, handle } = internals.clone();
-    let hub = tokio::spawn(async move { context.hub.run(handle, context.shutdown.clone()).await });
+    let tasks = context.tasks.group();
+    tasks.spawn("watch hub", async move { context.hub.run(handle, context.shutdown.clone()).await });
     let publisher = internals.clone();
-    let publisher = tokio::spawn(async move {
+    tasks.spawn("member attributes", async move {
         tokio::select! {
             () = publish(&publisher) => {}
             () = publisher.context.shutdown.cancelled() => {}
         }
     });
-    let compactor = tokio::spawn(compaction::run(internals.clone()));
-    let tokens = tokio::spawn(tokens::track_ages(internals.clone()));
-    vec![hub, publisher, compactor, tokens]
+    tasks.spawn("automatic compaction", compaction::run(internals.clone()));
+    tasks.spawn("token expiry", tokens::track_ages(internals.clone()));
+    tasks
 }
 
 /// Publishes this member's name and client URLs until the cluster knows them, then reports readiness.
@@ -266,27 +267,25 @@ impl Store {
     async fn stopped_unboxed(self) -> Result<(), RunError> {
         let fatal = tokio::select! {
             () = self.shutdown.cancelled() => None,
-            reason = self.internals.handle.fatal() => Some(reason),
+            reason = self.internals.handle.fatal() => Some(reason.to_string()),
+            failure = self.background.failed() => Some(failure.to_string()),
         };
         self.stop_serving.cancel();
         // After a fatal error, this ends watch streams and background tasks.
         self.shutdown.cancel();
-        if tokio::time::timeout(DRAIN_TIME_MAX, self.serving).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIME_MAX, self.serving.wait()).await.is_err() {
             tracing::warn!("the member stopped before all running requests ended");
         }
-        for task in self.tasks {
-            task.abort();
-        }
+        self.background.abort();
         match fatal {
-            None => {
-                self.internals.handle.transfer_leadership_and_stop().await;
-                Ok(())
-            }
-            Some(reason) => {
-                self.internals.handle.stop().await;
-                Err(RunError::Fatal(reason.to_string()))
-            }
+            None => self.internals.handle.transfer_leadership_and_stop().await,
+            Some(_) => self.internals.handle.stop().await,
         }
+        for tasks in [&self.background, &self.serving, &self.internals.context.tasks] {
+            tasks.abort();
+            tasks.wait().await;
+        }
+        fatal.map_or(Ok(()), |reason| Err(RunError::Fatal(reason)))
     }
 }
 

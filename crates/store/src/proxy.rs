@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use supervise::Tasks;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -192,14 +193,14 @@ async fn run(options: Options, stop: CancellationToken) -> Result<(), GatewayErr
         turn: AtomicUsize::new(0),
         retry_delay: options.retry_delay,
     });
-    let monitor = tokio::spawn(watch(proxy.clone(), stop.clone()));
-    accept(&proxy, listener, &stop).await;
-    monitor.abort();
+    let serving =
+        futures_util::future::join(watch(proxy.clone(), stop.clone()), accept(&proxy, listener, &stop));
+    stop.run_until_cancelled(serving).await;
     Ok(())
 }
 
 async fn accept(proxy: &Arc<Proxy>, listener: TcpListener, stop: &CancellationToken) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let (slots, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("gateway"));
     loop {
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
         let accepted = tokio::select! {
@@ -209,7 +210,7 @@ async fn accept(proxy: &Arc<Proxy>, listener: TcpListener, stop: &CancellationTo
         match accepted {
             Ok((client, _)) => {
                 let (proxy, stop) = (proxy.clone(), stop.clone());
-                tokio::spawn(async move {
+                tasks.spawn_isolated("connection", async move {
                     let _slot = slot;
                     tokio::select! {
                         () = proxy.pass(client) => {}

@@ -217,7 +217,7 @@ impl Drop for LeaveOnDrop<'_> {
             prefix: queue.prefix.clone(),
         };
         let key = std::mem::take(&mut self.key);
-        tokio::spawn(async move {
+        queue.context.tasks.clone().spawn_isolated("leaving a lock queue", async move {
             if let Err(status) = queue.leave(key).await {
                 tracing::debug!(
                     error = status.message(),

@@ -31,12 +31,13 @@ use hyper_util::{
 };
 use replica::PollBackoff;
 use rustls::ServerConfig;
+use supervise::Tasks;
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream},
     time,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::{
@@ -128,17 +129,17 @@ struct Server {
     /// Whether the common name of a client's certificate is its user name.
     certificate_users: bool,
     stop: CancellationToken,
-    tasks: TaskTracker,
+    tasks: Tasks,
 }
 
-/// Serves until `stop`. Returns when the last connection has ended.
-pub(crate) async fn serve(
+/// Serves until `stop`. The returned tasks end with the last connection.
+pub(crate) fn serve(
     internals: Internals,
     services: Services,
     listeners: Vec<Listener>,
     tls: Option<Arc<Reloading<ServerConfig>>>,
     stop: CancellationToken,
-) {
+) -> Tasks {
     let server = Arc::new(Server {
         builder: builder(&internals.context.config),
         certificate_users: internals
@@ -148,6 +149,7 @@ pub(crate) async fn serve(
             .as_ref()
             .is_some_and(|tls| tls.client_cert_auth),
         http: HttpService::new(internals.clone(), services.clone()),
+        tasks: internals.context.tasks.group(),
         context: internals.context,
         services,
         tls,
@@ -155,20 +157,20 @@ pub(crate) async fn serve(
         connections: AtomicU64::new(0),
         polling: Polling::default(),
         stop: stop.clone(),
-        tasks: TaskTracker::new(),
     });
     // A simulation has no listeners, and must not depend on the machine's processors.
     if !listeners.is_empty()
         && let Some(backoff) = PollBackoff::if_useful()
     {
         let polled = server.clone();
-        server.tasks.spawn(async move { stop.run_until_cancelled(polled.polling.run(backoff)).await });
+        server.tasks.spawn("polling", async move {
+            stop.run_until_cancelled(polled.polling.run(backoff)).await;
+        });
     }
     for listener in listeners {
-        server.tasks.spawn(accept(server.clone(), listener));
+        server.tasks.spawn_until("client port", &server.stop, accept(server.clone(), listener));
     }
-    server.tasks.close();
-    server.tasks.wait().await;
+    server.tasks.clone()
 }
 
 fn builder(config: &Config) -> auto::Builder<TokioExecutor> {
@@ -202,7 +204,10 @@ async fn accept(server: Arc<Server>, listener: Listener) {
                         () = server.stop.cancelled() => return,
                     },
                 };
-                server.tasks.spawn(connection(server.clone(), (stream, peer), slot, security, scope));
+                server.tasks.spawn_isolated(
+                    "connection",
+                    connection(server.clone(), (stream, peer), slot, security, scope),
+                );
             }
             Err(error) => {
                 tracing::warn!(%error, url = %listener.urls[0], "connection not accepted");
@@ -286,7 +291,7 @@ where
         Ok(Protocol::Http2) => {
             let (general, pipe) = tokio::io::duplex(http2::PIPE_SIZE_BYTES);
             let serving = exchange_generally(server.clone(), pipe, number, encryption.clone(), scope);
-            let serving = server.tasks.spawn(serving);
+            let serving = server.tasks.spawn_with_result("connection", serving);
             // Its pings notice a client that is gone while answers wait for it.
             let failed = async {
                 match serving.await {

@@ -36,7 +36,7 @@ impl Watch for WatchService {
         let (credentials, requests) = self.context.precheck_owned(request, Learner::Refuses)?;
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
         let stream = stream::Stream::new(self.context.clone(), credentials, needs_leader, answers);
-        tokio::spawn(stream.run(requests));
+        self.context.tasks.spawn_isolated("watch stream", stream.run(requests));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use supervise::Task;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -100,8 +101,7 @@ where
     let failed = |source| FetchError::Http { endpoint: endpoint.clone(), path: path.to_owned(), source };
     let body = || FetchError::Body { endpoint: endpoint.clone(), path: path.to_owned() };
     let (mut sender, connection) = http1::handshake(io).await.map_err(failed)?;
-    // The task ends with the connection.
-    tokio::spawn(connection);
+    let _connection = Task::spawn("HTTP connection", connection);
     let request = http::Request::get(path)
         .header(http::header::HOST, endpoint.authority.as_str())
         .body(Empty::<Bytes>::new())

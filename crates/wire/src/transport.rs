@@ -20,6 +20,7 @@ use std::{
 use http::uri::{PathAndQuery, Uri};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use supervise::Tasks;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -323,8 +324,8 @@ where
         .await
         .map_err(|error| chain(&error))?;
     let (fail, failed) = watch::channel(None);
-    // Ends when the last sender is dropped or the peer closes the connection.
-    tokio::spawn(async move {
+    // Ends when the last sender and stream are dropped or the peer closes the connection.
+    Tasks::new("store client").spawn_isolated("connection", async move {
         if let Err(error) = connection.await {
             let reason = chain(&error);
             tracing::debug!(error = %reason, "connection to a member ended");

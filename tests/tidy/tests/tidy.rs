@@ -18,8 +18,9 @@ use serde_json::Value;
 /// Each crate with the crates of this project that it may use. `*` stands for every crate in `crates/`.
 const ARROWS: &[(&str, &[&str])] = &[
     ("certificates", &[]),
+    ("supervise", &[]),
     ("outbound", &["certificates"]),
-    ("wire", &["certificates"]),
+    ("wire", &["certificates", "supervise"]),
     ("wal", &[]),
     ("mvcc", &[]),
     ("bolt", &[]),
@@ -27,14 +28,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("apimachinery", &["yaml"]),
     ("cel", &["apimachinery"]),
-    ("replica", &["wal", "mvcc", "wire"]),
-    ("store", &["replica", "mvcc", "wire", "bolt", "certificates", "yaml"]),
-    ("kubeclient", &["apimachinery", "certificates", "yaml"]),
-    ("apiserver", &["apimachinery", "cel", "wire", "outbound", "certificates"]),
-    ("scheduler", &["apimachinery", "cel", "kubeclient", "certificates"]),
-    ("controllers", &["apimachinery", "kubeclient"]),
-    ("ctl", &["wire", "bolt"]),
-    ("statuspage", &["wire", "kubeclient"]),
+    ("replica", &["wal", "mvcc", "wire", "supervise"]),
+    ("store", &["replica", "mvcc", "wire", "bolt", "certificates", "yaml", "supervise"]),
+    ("kubeclient", &["apimachinery", "certificates", "yaml", "supervise"]),
+    ("apiserver", &["apimachinery", "cel", "wire", "outbound", "certificates", "supervise"]),
+    ("scheduler", &["apimachinery", "cel", "kubeclient", "certificates", "supervise"]),
+    ("controllers", &["apimachinery", "kubeclient", "supervise"]),
+    ("ctl", &["wire", "bolt", "supervise"]),
+    ("statuspage", &["wire", "kubeclient", "supervise"]),
     ("binnacle", &["*"]),
 ];
 
@@ -181,6 +182,32 @@ fn every_source_file_opens_with_its_purpose() {
         .map(|path| format!("{} does not open with `//! `", relative(path)))
         .collect();
     report(&without);
+}
+
+#[test]
+fn every_task_of_the_program_has_an_owner() {
+    /// Tasks that stand in for threads in a simulation, and a test suite. Each handle is awaited.
+    const AWAITED: &[&str] = &["flusher/handle.rs", "log_owner.rs", "crash_suite/work.rs"];
+    let mut problems = Vec::new();
+    for path in tracked(".rs") {
+        let name = relative(&path);
+        let is_program = name.starts_with("crates/") && name.contains("/src/") && !name.contains("/tests");
+        let is_excused = AWAITED.iter().any(|file| name == format!("crates/replica/src/{file}"));
+        if !is_program || is_excused || name.starts_with("crates/supervise/") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).unwrap();
+        let program = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for (number, line) in program.lines().enumerate() {
+            if ["tokio::spawn(", "task::spawn(", "runtime.spawn(", "TaskTracker"]
+                .iter()
+                .any(|way| line.contains(way))
+            {
+                problems.push(format!("{name}:{}: start the task with the crate `supervise`", number + 1));
+            }
+        }
+    }
+    report(&problems);
 }
 
 #[test]

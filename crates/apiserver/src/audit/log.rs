@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use supervise::Tasks;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
@@ -32,6 +33,7 @@ pub(super) struct Log {
     lines: Sender<Item>,
     drop_when_full: bool,
     metrics: Metrics,
+    tasks: Tasks,
 }
 
 impl Log {
@@ -40,6 +42,7 @@ impl Log {
         rotation: AuditRotation,
         drop_when_full: bool,
         metrics: Metrics,
+        tasks: Tasks,
     ) -> io::Result<Log> {
         let output = Output::open(path, rotation)?;
         let (lines, queue) = channel(QUEUE_EVENTS_MAX);
@@ -47,7 +50,7 @@ impl Log {
         std::thread::Builder::new()
             .name("audit-log".to_string())
             .spawn(move || write_all(queue, output, &counts))?;
-        Ok(Log { lines, drop_when_full, metrics })
+        Ok(Log { lines, drop_when_full, metrics, tasks })
     }
 
     pub(super) async fn write(&self, line: Vec<u8>) {
@@ -74,8 +77,8 @@ impl Log {
             Ok(()) => {}
             Err(TrySendError::Full(line)) if !self.drop_when_full => {
                 let lines = self.lines.clone();
-                if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-                    runtime.spawn(async move { lines.send(line).await });
+                if tokio::runtime::Handle::try_current().is_ok() {
+                    self.tasks.spawn_isolated("audit event", async move { drop(lines.send(line).await) });
                 }
             }
             Err(_) => self.metrics.audit_lost(),

@@ -5,6 +5,7 @@
 //! Not here: how an output writes (`log.rs`, `webhook.rs`).
 
 use serde_json::{Value, json};
+use supervise::Tasks;
 
 use super::log::Log;
 use super::webhook::Webhook;
@@ -21,14 +22,18 @@ pub(super) struct Sinks {
 }
 
 impl Sinks {
-    pub(super) fn open(config: &AuditConfig, metrics: metrics::Metrics) -> Result<Sinks, StartError> {
+    pub(super) fn open(
+        config: &AuditConfig,
+        metrics: metrics::Metrics,
+        tasks: &Tasks,
+    ) -> Result<Sinks, StartError> {
         let open = |path: &std::path::PathBuf| {
-            Log::open(path, config.rotation, config.drop_when_full, metrics.clone())
+            Log::open(path, config.rotation, config.drop_when_full, metrics.clone(), tasks.clone())
                 .map_err(|source| StartError::AuditLog { path: path.display().to_string(), source })
         };
         let log = config.log_path.as_ref().map(open).transpose()?;
         let webhook = config.webhook.as_ref().map(|config| {
-            let webhook = Webhook::open(config, metrics.clone());
+            let webhook = Webhook::open(config, metrics.clone(), tasks.clone());
             webhook.map(|webhook| (webhook, config.event_bytes_max))
         });
         let webhook = webhook.transpose().map_err(|why| StartError::Config(ConfigError::Usage(why)))?;

@@ -31,7 +31,10 @@ impl Fixture {
         let log_path = Some(directory.path().join("audit.log"));
         let audit = AuditConfig { log_path, routine: false, policy_file, ..AuditConfig::default() };
         let config = Config { audit, ..Config::default() };
-        Fixture { audit: Audit::open(&config, metrics::Metrics::new()).unwrap(), directory }
+        Fixture {
+            audit: Audit::open(&config, metrics::Metrics::new(), &Tasks::new("test")).unwrap(),
+            directory,
+        }
     }
 
     fn begin(&self, uri: &str) -> Context {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use outbound::Endpoint;
 use serde_json::{Value, json};
+use supervise::Tasks;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 use tracing::error;
@@ -24,15 +25,20 @@ pub(super) struct Webhook {
     /// `None`: each event is sent separately while its request waits.
     queue: Option<Sender<Value>>,
     metrics: Metrics,
+    tasks: Tasks,
 }
 
 impl Webhook {
-    pub(super) fn open(config: &AuditWebhookConfig, metrics: Metrics) -> Result<Webhook, String> {
+    pub(super) fn open(
+        config: &AuditWebhookConfig,
+        metrics: Metrics,
+        tasks: Tasks,
+    ) -> Result<Webhook, String> {
         let endpoint = remote::endpoint(&config.kubeconfig)?;
-        let mut webhook = Webhook { endpoint, first_pause: config.first_pause, queue: None, metrics };
+        let mut webhook = Webhook { endpoint, first_pause: config.first_pause, queue: None, metrics, tasks };
         if !config.blocks {
             let (events, queue) = channel(config.queue_events_max.max(1));
-            tokio::spawn(send_batches(queue, webhook.clone(), config.clone()));
+            webhook.tasks.spawn("audit webhook", send_batches(queue, webhook.clone(), config.clone()));
             webhook.queue = Some(events);
         }
         Ok(webhook)
@@ -54,8 +60,8 @@ impl Webhook {
             }
             None => {
                 let webhook = self.clone();
-                if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-                    runtime.spawn(async move { webhook.post(vec![event]).await });
+                if tokio::runtime::Handle::try_current().is_ok() {
+                    self.tasks.spawn_isolated("audit event", async move { webhook.post(vec![event]).await });
                 }
             }
         }
@@ -95,7 +101,7 @@ async fn send_batches(mut queue: Receiver<Value>, webhook: Webhook, config: Audi
             throttle.wait().await;
         }
         let webhook = webhook.clone();
-        tokio::spawn(async move { webhook.post(events).await });
+        webhook.tasks.clone().spawn_isolated("audit batch", async move { webhook.post(events).await });
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use http::HeaderValue;
 use parking_lot::{Mutex, RwLock};
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts};
+use supervise::Tasks;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -69,6 +70,7 @@ pub(crate) struct Level {
     uid: HeaderValue,
     seats_max: usize,
     state: Arc<Mutex<State>>,
+    timers: Tasks,
 }
 
 struct State {
@@ -223,7 +225,8 @@ impl Levels {
                 let mut state = state.lock();
                 (state.spec, state.bounds) = (spec, bounds);
             }
-            levels.insert(name, Arc::new(Level { uid, seats_max, state }));
+            levels
+                .insert(name, Arc::new(Level { uid, seats_max, state, timers: Tasks::new("flow control") }));
         }
         self.share_out(&levels, now);
         let mut schemas: Vec<Schema> =
@@ -333,10 +336,10 @@ impl Level {
             state.note_demand(now);
         };
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn(async move {
+            Ok(_) => self.timers.spawn_isolated("seat release", async move {
                 tokio::time::sleep(after).await;
                 release_now();
-            })),
+            }),
             Err(_) => release_now(),
         }
     }

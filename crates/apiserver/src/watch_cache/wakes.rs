@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use supervise::Tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,6 +25,7 @@ struct Inner {
     /// Sequence number of the next event.
     changed: watch::Sender<u64>,
     state: Mutex<State>,
+    timers: Tasks,
 }
 
 #[derive(Default)]
@@ -36,7 +38,11 @@ struct State {
 
 impl Wakes {
     pub(super) fn new() -> Wakes {
-        Wakes(Arc::new(Inner { changed: watch::Sender::new(0), state: Mutex::default() }))
+        Wakes(Arc::new(Inner {
+            changed: watch::Sender::new(0),
+            state: Mutex::default(),
+            timers: Tasks::new("watch cache"),
+        }))
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
@@ -60,13 +66,13 @@ impl Wakes {
             return true;
         }
         let until = state.last.map(|last| last + delay).filter(|until| *until > now);
-        let (Some(until), Ok(runtime)) = (until, tokio::runtime::Handle::try_current()) else {
+        let (Some(until), Ok(_)) = (until, tokio::runtime::Handle::try_current()) else {
             state.last = Some(now);
             return false;
         };
         state.is_due = true;
         let inner = self.0.clone();
-        runtime.spawn(async move {
+        self.0.timers.spawn_isolated("delayed wake-up", async move {
             tokio::time::sleep_until(until).await;
             let next = {
                 let mut state = inner.state.lock();

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
+use supervise::Task;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -76,9 +77,9 @@ pub(crate) enum Key {
 }
 
 /// The keys that have a meaning, as they are pressed.
-pub(crate) fn keys() -> mpsc::Receiver<Key> {
+pub(crate) fn keys() -> (mpsc::Receiver<Key>, Task<()>) {
     let (sender, receiver) = mpsc::channel(16);
-    tokio::spawn(async move {
+    let reading = Task::spawn("keys", async move {
         let (mut stdin, mut bytes) = (tokio::io::stdin(), [0; 32]);
         loop {
             let Ok(count @ 1..) = stdin.read(&mut bytes).await else { return };
@@ -92,7 +93,7 @@ pub(crate) fn keys() -> mpsc::Receiver<Key> {
             }
         }
     });
-    receiver
+    (receiver, reading)
 }
 
 fn meaning(bytes: &[u8]) -> Option<Key> {

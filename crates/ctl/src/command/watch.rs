@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use bytes::Bytes;
 use prost::Message as _;
+use supervise::Task;
 use tokio::{io::AsyncBufReadExt, process::Command as Process, sync::mpsc};
 use wire::{
     etcdserverpb::{WatchCreateRequest, WatchResponse},
@@ -158,8 +159,7 @@ async fn interactive(
     commands: &mut Vec<Vec<String>>,
 ) -> Result<(), Failure> {
     let (sender, mut typed) = mpsc::channel(1);
-    // This task ends with standard input.
-    tokio::spawn(async move {
+    let _input = Task::spawn("standard input", async move {
         let mut input = tokio::io::BufReader::new(tokio::io::stdin());
         let mut text = String::new();
         // An incomplete last line is ignored.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use http::header::HeaderValue;
 use rustls::sign::CertifiedKey;
+use supervise::Tasks;
 use tokio::sync::Mutex;
 
 use super::exec::ExecPlugin;
@@ -73,7 +74,7 @@ impl Identity {
             }
             Identity::Exec { plugin, cached } => {
                 let (plugin, cached, refused) = (plugin.clone(), cached.clone(), refused.cloned());
-                let run = tokio::spawn(async move {
+                let run = Tasks::new("client").spawn_with_result("exec plugin", async move {
                     let mut cached = cached.lock().await;
                     if let Some(auth) = &*cached
                         && !has_expired(auth)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use supervise::Tasks;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -11,13 +12,14 @@ use super::Inner;
 /// Signals for the end of a member.
 pub(crate) struct Lifetime {
     pub shutdown: CancellationToken,
+    pub tasks: Tasks,
     /// Set by the first call that stops the member.
     stopping: Mutex<Option<watch::Receiver<bool>>>,
 }
 
 impl Lifetime {
-    pub(crate) fn new(shutdown: CancellationToken) -> Lifetime {
-        Lifetime { shutdown, stopping: Mutex::new(None) }
+    pub(crate) fn new(shutdown: CancellationToken, tasks: Tasks) -> Lifetime {
+        Lifetime { shutdown, tasks, stopping: Mutex::new(None) }
     }
 }
 
@@ -58,6 +60,8 @@ impl Inner {
             tracing::error!("stopping the disk threads panicked");
         }
         inner.files.log_owner.ended().await;
+        inner.lifetime.tasks.abort();
+        inner.lifetime.tasks.wait().await;
         inner.files.data_dir.unlock();
         sender.send_replace(true);
     }

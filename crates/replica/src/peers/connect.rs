@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use hyper_util::rt::TokioIo;
+use supervise::Tasks;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -249,6 +250,7 @@ fn tell_refused(error: &io::Error, peer: &str) {
 pub(super) fn accept<F>(
     mut listener: Box<dyn Listener>,
     tls: Option<&PeerTls>,
+    tasks: Tasks,
     shutdown: CancellationToken,
     serve_direct: F,
 ) -> impl futures_util::Stream<Item = io::Result<Metered>> + use<F>
@@ -257,7 +259,7 @@ where
 {
     let tls = tls.cloned();
     let (sender, receiver) = mpsc::channel(HANDSHAKES_MAX);
-    tokio::spawn(async move {
+    tasks.clone().spawn("peer listener", async move {
         let slots = Arc::new(tokio::sync::Semaphore::new(HANDSHAKES_MAX));
         loop {
             let accepted = tokio::select! {
@@ -275,7 +277,7 @@ where
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let tls = tls.as_ref().map(|tls| tokio_rustls::TlsAcceptor::from((tls.server)()));
             let (sender, serve_direct) = (sender.clone(), serve_direct.clone());
-            tokio::spawn(async move {
+            tasks.spawn_isolated("peer handshake", async move {
                 let _slot = slot;
                 match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket, tls)).await {
                     // If the receiver is closed, the server is stopping.

@@ -18,6 +18,7 @@ use openraft::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use openraft::{OptionalSend, Snapshot};
+use supervise::Tasks;
 use tokio::sync::{Semaphore, mpsc};
 use wire::peerpb::Frame;
 
@@ -47,6 +48,7 @@ pub(crate) struct Network {
     pub snapshot_chunk_size_bytes: usize,
     pub counters: Arc<Counters>,
     pub surroundings: Surroundings,
+    pub tasks: Tasks,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -250,7 +252,8 @@ impl NetSnapshot<TypeConfig> for Connection {
         let (sender, receiver) = mpsc::channel(SNAPSHOT_FRAMES_AHEAD);
         let (surroundings, size) =
             (self.network.surroundings.clone(), self.network.snapshot_chunk_size_bytes);
-        let reader = tokio::spawn(async move { send_frames(&surroundings, size, view, vote, sender).await });
+        let reading = async move { send_frames(&surroundings, size, view, vote, sender).await };
+        let reader = self.network.tasks.spawn_with_result("snapshot reader", reading);
         let request = link.request(tokio_stream::wrappers::ReceiverStream::new(receiver));
         let mut client = link.data.clone();
         let answered = tokio::select! {

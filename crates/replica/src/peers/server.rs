@@ -44,11 +44,11 @@ type Answered<T> = Result<Response<T>, Status>;
 pub(crate) async fn serve(inner: Arc<Inner>, listener: Box<dyn Listener>, shutdown: CancellationToken) {
     let dead_after = Duration::from_millis(inner.config.election_timeout_ms).max(Duration::from_secs(1));
     let service = Service { inner, shutdown: shutdown.clone(), dead_after, tickets: Arc::default() };
-    let direct = service.clone();
-    let incoming =
-        connect::accept(listener, service.inner.config.peer_tls.as_ref(), shutdown.clone(), move |stream| {
-            tokio::spawn(direct.clone().serve_direct(stream));
-        });
+    let (direct, tasks) = (service.clone(), service.inner.lifetime.tasks.clone());
+    let tls = service.inner.config.peer_tls.as_ref();
+    let incoming = connect::accept(listener, tls, tasks.clone(), shutdown.clone(), move |stream| {
+        tasks.spawn_isolated("direct stream", direct.clone().serve_direct(stream));
+    });
     let service = PeerServer::new(service)
         .max_decoding_message_size(FRAME_SIZE_BYTES_MAX)
         .max_encoding_message_size(FRAME_SIZE_BYTES_MAX);
@@ -213,7 +213,7 @@ impl Peer for Service {
         // In a separate task, because the sender may disconnect at any moment, but the lock must be held until the file
         // is written.
         let receiving = receive_snapshot(self.inner.clone(), from, request.into_inner());
-        let receiving = tokio::spawn(async move {
+        let receiving = self.inner.lifetime.tasks.spawn_with_result("snapshot receiver", async move {
             let answer = receiving.await;
             drop(one_at_a_time);
             answer

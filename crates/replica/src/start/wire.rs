@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
+use supervise::Tasks;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +13,7 @@ use super::StartError;
 use super::recover::RecoveredMember;
 use crate::config::Config;
 use crate::data_dir::DataDir;
+use crate::fatal::FatalReason;
 use crate::handle::proposals::Proposals;
 use crate::handle::stop::Lifetime;
 use crate::handle::{Files, Handle, Inner};
@@ -70,6 +72,10 @@ pub(super) async fn wire(
     let log = machine.log.clone();
     let flusher_handle = machine.flusher.clone();
     let contact = Arc::new(Contact::new());
+    let tasks = Tasks::with_handler("replica", {
+        let fatal = fatal.clone();
+        move |failure| fatal.set(FatalReason::Raft(failure.to_string()))
+    });
 
     let quarantine = data_dir.quarantine();
     let is_quarantined = quarantine.is_some();
@@ -102,6 +108,7 @@ pub(super) async fn wire(
         snapshot_chunk_size_bytes: config.snapshot_chunk_size_bytes,
         counters: counters.clone(),
         surroundings,
+        tasks: tasks.clone(),
     };
     let raft_config = raft_config(&config, is_quarantined)?;
     let raft = Raft::new(identity.member_id, raft_config, network, log.clone(), machine.clone())
@@ -121,7 +128,7 @@ pub(super) async fn wire(
         election_timeout,
         sender,
     };
-    tokio::spawn(watcher.run(shutdown.clone()));
+    tasks.spawn("leadership", watcher.run(shutdown.clone()));
     let rounds = Rounds {
         member_id: identity.member_id,
         raft: raft.clone(),
@@ -131,6 +138,7 @@ pub(super) async fn wire(
         counters: counters.clone(),
         leadership: leadership.clone(),
         quarantined: quarantined.clone(),
+        tasks: tasks.clone(),
     };
     let forward = ForwardTask {
         member_id: identity.member_id,
@@ -138,6 +146,7 @@ pub(super) async fn wire(
         peers: peers.clone(),
         waiters: waiters.clone(),
         leadership: leadership.clone(),
+        tasks: tasks.clone(),
     };
     let inner = Arc::new(Inner {
         read_index: ReadIndex::start(rounds, shutdown.clone()),
@@ -148,7 +157,7 @@ pub(super) async fn wire(
         },
         voting: Voting { quarantine, quarantined, min_term: Arc::new(MinTerm::new(!forgets_votes)) },
         files: Files { data_dir, log_owner, flusher, flusher_handle, incoming_snapshot: Arc::default() },
-        lifetime: Lifetime::new(shutdown.clone()),
+        lifetime: Lifetime::new(shutdown.clone(), tasks.clone()),
         config,
         identity,
         raft,
@@ -163,17 +172,17 @@ pub(super) async fn wire(
         fatal,
     });
     for listener in listeners {
-        tokio::spawn(peers::server::serve(inner.clone(), listener, shutdown.clone()));
+        tasks.spawn("peer port", peers::server::serve(inner.clone(), listener, shutdown.clone()));
     }
-    tokio::spawn(inner.clone().expire_leases(shutdown.clone()));
-    tokio::spawn(alone::run(inner.clone(), machine, shutdown.clone()));
-    tokio::spawn(purge::run(inner.clone(), shutdown.clone()));
-    tokio::spawn(peers::meter::probe(inner.clone(), shutdown.clone()));
-    tokio::spawn(damage::report(inner.clone(), shutdown.clone()));
-    tokio::spawn(corruption::run(inner.clone(), shutdown.clone()));
-    tokio::spawn(watchdog::first_election(inner.clone(), shutdown.clone()));
-    tokio::spawn(watchdog::members(inner.clone(), shutdown.clone()));
-    tokio::spawn(log_version::run(inner.clone(), shutdown.clone()));
-    tokio::spawn(quarantine::run(inner.clone(), shutdown));
+    tasks.spawn("lease expiry", inner.clone().expire_leases(shutdown.clone()));
+    tasks.spawn("single-member commit", alone::run(inner.clone(), machine, shutdown.clone()));
+    tasks.spawn("log purge", purge::run(inner.clone(), shutdown.clone()));
+    tasks.spawn("peer probes", peers::meter::probe(inner.clone(), shutdown.clone()));
+    tasks.spawn("damage report", damage::report(inner.clone(), shutdown.clone()));
+    tasks.spawn("corruption check", corruption::run(inner.clone(), shutdown.clone()));
+    tasks.spawn("first election", watchdog::first_election(inner.clone(), shutdown.clone()));
+    tasks.spawn("member watchdog", watchdog::members(inner.clone(), shutdown.clone()));
+    tasks.spawn("log version", log_version::run(inner.clone(), shutdown.clone()));
+    tasks.spawn("quarantine", quarantine::run(inner.clone(), shutdown));
     Ok(Handle { inner })
 }

@@ -25,6 +25,7 @@ use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use prost_reflect::MethodDescriptor;
 use sha1::{Digest as _, Sha1};
+use supervise::Tasks;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::mpsc,
@@ -71,6 +72,7 @@ pub(super) fn open(
     gateway: &Gateway,
     path: &str,
     mut request: Request<Incoming>,
+    tasks: &Tasks,
     stop: CancellationToken,
 ) -> Response<Body> {
     let headers = request.headers();
@@ -90,7 +92,7 @@ pub(super) fn open(
     let token = token(protocol, headers);
     let upgraded = hyper::upgrade::on(&mut request);
     let gateway = gateway.clone();
-    tokio::spawn(async move {
+    tasks.spawn_isolated("websocket", async move {
         match upgraded.await {
             Ok(upgraded) => {
                 tokio::select! {

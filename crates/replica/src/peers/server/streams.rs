@@ -76,7 +76,7 @@ impl Service {
         // Unbounded, but there is at most one refusal per pending proposal of the sender.
         let (refusals, receiver) = mpsc::unbounded_channel();
         let service = self.clone();
-        tokio::spawn(async move {
+        self.inner.lifetime.tasks.spawn_isolated("forwarded proposals", async move {
             let taking = async {
                 while let Some(payload) = payloads.next().await {
                     if !service.take(from, payload, &refusals).await {
