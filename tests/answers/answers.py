@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Compares our API server with the recorded answers of a real kube-apiserver.
 
-check    starts a fresh store and API server from a binary, sends the recorded requests in order, counts equal answers
+check    starts a fresh store and API server from a binary, sends the recorded requests in order, and fails
+         unless exactly the answers differ that known-differences.json lists
 replay   the same against a fresh server that runs already (README.md says with which flags)
 record   sends the requests of a file to a server and writes a new file with its answers
 
@@ -23,6 +24,7 @@ import sys
 import tempfile
 import time
 import urllib.parse
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -33,6 +35,7 @@ from typing import Any, TypeAlias
 Json: TypeAlias = Any
 
 RECORDED = Path(__file__).with_name("answers.jsonl")
+KNOWN = RECORDED.with_name("known-differences.json")
 # What a kube-apiserver runs without being asked
 PLUGINS = "NodeRestriction,ServiceAccount,TaintNodesByCondition"
 TOKENS = 'admin-token,admin,1,"system:masters"\njiang-token,jiang,2,"dev"\nnode-token,system:node:n1,3,"system:nodes"\n'
@@ -240,28 +243,39 @@ def cases(file: Path) -> list[Case]:
 
 
 def replay(url: str, arguments: argparse.Namespace) -> int:
-    """Prints the first differences and a line per area; the status is 1 if too few answers are equal."""
+    """Prints the first differences and a line per area; the status is 1 unless exactly the known answers differ."""
     server = Server(url)
-    equal: dict[str, int] = {}
-    total: dict[str, int] = {}
-    shown = 0
+    known: dict[str, Json] = json.loads(KNOWN.read_text(encoding="utf-8")).get(arguments.file.name, {})
+    equal: Counter[str] = Counter()
+    total: Counter[str] = Counter()
+    seen: Counter[str] = Counter()
+    unexpected: list[str] = []
     for case in cases(arguments.file):
         got = normal(server.ask(case), case)
         time.sleep(case.pause)
         if case.area == "setup":
             continue
+        name = f"{case.area} · {case.name}"
+        seen[name] += 1
+        name += f" ({seen[name]})" if seen[name] > 1 else ""
         found = list(compare(normal(case.answer, case), got))
-        total[case.area] = total.get(case.area, 0) + 1
-        equal[case.area] = equal.get(case.area, 0) + (not found)
-        if found and shown < arguments.show and arguments.area in ("", case.area):
-            shown += 1
-            print(f"{case.area} · {case.name}: {case.method} {case.path}")
-            print("\n".join(f"    {line}" for line in found[: arguments.lines]))
+        total[case.area] += 1
+        equal[case.area] += not found
+        # A known answer may differ only in the places that are listed.
+        places = known.pop(name, {}).get("places", [])
+        if sorted({line.split(": ")[0] for line in found}) == sorted(places):
+            continue
+        unexpected.append(name)
+        if len(unexpected) <= arguments.show and arguments.area in ("", case.area):
+            print(f"{name}: {case.method} {case.path}" + (f", listed as different in {places}" if places else ""))
+            print("\n".join(f"    {line}" for line in found[: arguments.lines] or ["is equal"]))
     for area, count in total.items():
         print(f"{area:12} {equal[area]:4} of {count}")
-    right = sum(equal.values())
-    print(f"answers equal: {right} of {sum(total.values())}, at least {arguments.least} are expected")
-    return int(right < arguments.least)
+    unexpected += [f"{name}, which is not recorded" for name in known]
+    for name in unexpected:
+        print(f"not as {KNOWN.name} says: {name}")
+    print(f"answers: {total.total() - len(unexpected)} passed, {len(unexpected)} failed")
+    return int(bool(unexpected) or equal.total() < arguments.least)
 
 
 def record(url: str, file: Path, out: Path) -> int:
@@ -347,7 +361,7 @@ def main() -> int:
     compare.add_argument("--area", default="", help="show differences of this area only")
     compare.add_argument("--show", type=int, default=20, help="most cases whose differences are shown")
     compare.add_argument("--lines", type=int, default=6, help="most differences per case")
-    compare.add_argument("--least", type=int, default=0, help="fail if fewer answers are equal")
+    compare.add_argument("--least", type=int, default=0, help="also fail if fewer answers are equal")
     compare.add_argument("--file", type=Path, default=RECORDED)
     commands.add_parser("check", parents=[compare]).add_argument("binary", type=Path)
     commands.add_parser("replay", parents=[compare]).add_argument("url")

@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # What `cargo xtask dist` makes, used as far as a machine without a container engine can: dist.sh PROGRAM XTASK. Packs the
 # program twice and compares the bytes; installs the Debian package into a folder; unpacks the image and runs it in a
-# chroot. Checks by programs that are missing here are left out, and named. Needs root.
+# chroot. Needs root, and the programs of `.ci/install deep`.
 set -euo pipefail
 program=$(realpath "$1") xtask=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-has() { command -v "$1" >/dev/null || { echo "left out: no $1"; return 1; }; }
+for needed in zsh fish man groff systemd-analyze; do
+  command -v "$needed" >/dev/null || { echo "packages: this machine lacks $needed" >&2; exit 1; }
+done
 
 export SOURCE_DATE_EPOCH=1700000000
 strip -o "$work/binnacle" "$program"
@@ -31,24 +33,20 @@ bash -n "$share/bash-completion/completions/binnacle"
 bash -c "source '$share/bash-completion/completions/binnacle'
   COMP_WORDS=(binnacle local) COMP_CWORD=1; _binnacle binnacle local binnacle; printf '%s\n' \"\${COMPREPLY[@]}\"" |
   grep -x local-cluster
-if has zsh; then zsh -n "$share/zsh/vendor-completions/_binnacle"; fi
-if has fish; then fish --no-execute "$share/fish/vendor_completions.d/binnacle.fish"; fi
+zsh -n "$share/zsh/vendor-completions/_binnacle"
+fish --no-execute "$share/fish/vendor_completions.d/binnacle.fish"
 grep -q Register-ArgumentCompleter "$share/binnacle/completion.ps1"
 
 # Manual pages without a complaint of the formatter, with what --help says.
-if has man && has groff; then
-  for page in "$share"/man/man1/*.1; do
-    said=$(groff -man -Tutf8 -ww -z "$page" 2>&1 | grep -v 'cannot break line\|cannot adjust line' || true)
-    [ -z "$said" ] || { echo "$said" >&2; exit 1; }
-  done
-  MANWIDTH=100 man --local-file "$share/man/man1/binnacle-up.1" | grep -e '--nodes'
-  MANWIDTH=100 man --local-file "$share/man/man1/binnacle-store.1" | grep -e '--quota-backend-bytes'
-fi
+for page in "$share"/man/man1/*.1; do
+  said=$(groff -man -Tutf8 -ww -z "$page" 2>&1 | grep -v 'cannot break line\|cannot adjust line' || true)
+  [ -z "$said" ] || { echo "$said" >&2; exit 1; }
+done
+MANWIDTH=100 man --local-file "$share/man/man1/binnacle-up.1" | grep -e '--nodes'
+MANWIDTH=100 man --local-file "$share/man/man1/binnacle-store.1" | grep -e '--quota-backend-bytes'
 
-if has systemd-analyze; then
-  sed -i "s#/usr/bin/binnacle#$root/usr/bin/binnacle#" "$root"/usr/lib/systemd/system/*.service
-  systemd-analyze verify --man=no "$root"/usr/lib/systemd/system/*.service
-fi
+sed -i "s#/usr/bin/binnacle#$root/usr/bin/binnacle#" "$root"/usr/lib/systemd/system/*.service
+systemd-analyze verify --man=no "$root"/usr/lib/systemd/system/*.service
 
 # The image: every file is what its name says, and the program runs with nothing but the layer.
 image=$work/one/image

@@ -17,7 +17,7 @@ if [ "${1:-}" != --inside ]; then
   done
   if command -v busybox >/dev/null && ldd "$(command -v busybox)" >/dev/null 2>&1; then missing+=("a static busybox"); fi
   [ -n "$plugins" ] || missing+=("the plugins of CNI")
-  [ "${#missing[@]}" = 0 ] || { echo "kubelet: left out, this machine lacks: ${missing[*]}"; exit 0; }
+  [ "${#missing[@]}" = 0 ] || { echo "kubelet: this machine lacks: ${missing[*]}" >&2; exit 1; }
   work=$(mktemp -d /tmp/kubelet.XXXXXX) group=$(basename "$work")
   mapfile -t hierarchies < <(awk '$3 == "cgroup" || $3 == "cgroup2" {print $2}' /proc/mounts)
   finish() {

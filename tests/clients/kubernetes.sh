@@ -11,7 +11,7 @@ if [ "${1:-}" != --inside ]; then
   binnacle=$(realpath "$1") programs=${2:-}
   [ -z "$programs" ] || PATH="$(realpath "$programs"):$PATH"
   for program in kube-apiserver kube-controller-manager kube-scheduler kubectl openssl; do
-    command -v "$program" >/dev/null || { echo "kubernetes: left out, this machine lacks $program"; exit 0; }
+    command -v "$program" >/dev/null || { echo "kubernetes: this machine lacks $program" >&2; exit 1; }
   done
   apart=()
   [ "$(id -u)" != 0 ] || apart=(unshare --net --pid --fork --kill-child --mount-proc)

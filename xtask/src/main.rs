@@ -3,6 +3,7 @@
 //! A command writes only to the paths in its arguments or to their documented defaults. Nothing here is part of the
 //! product.
 
+mod deep;
 mod dist;
 mod figures;
 mod schema;
@@ -22,6 +23,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
+    /// Runs the long suites: upgrades, etcd's own tests, faults, load, packages, planted bugs. Fails on any finding.
+    Deep(deep::Arguments),
     /// Makes the packages: a Debian package, a tar archive, and a container image.
     Dist(dist::Arguments),
     /// Writes the tables of figures in the READMEs from the results of runs.
@@ -41,6 +44,7 @@ fn cargo() -> OsString {
 
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().chore {
+        Chore::Deep(arguments) => deep::run(&arguments),
         Chore::Dist(arguments) => dist::run(&arguments),
         Chore::Figures(arguments) => figures::run(&arguments),
         Chore::Schema(arguments) => schema::run(&arguments),

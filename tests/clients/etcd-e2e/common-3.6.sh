@@ -4,14 +4,13 @@
 #   tests/clients/etcd-e2e/common-3.6.sh [REGEX]      all tests, or those whose name matches
 #
 # Builds the suite, etcdctl and etcdutl with Go, runs the tests in a few groups, and compares with common-3.6.expected: a
-# failure that is not listed there ends in status 1, and so does a run of all with fewer passes than BAR. The suite has fixed
+# failure that is not listed there ends in status 1, and so does a listed test that passes. The suite has fixed
 # ports, so groups run at the same time only where network namespaces can be made.
 set -euo pipefail
 self=$(realpath "$0")
 cd "$(dirname "$self")/../../.."
 
 VERSION=3.6.16
-BAR=72
 GROUPS_MAX=4
 folder=$(pwd)/target/etcd-common-$VERSION
 expected=$(pwd)/tests/clients/etcd-e2e/common-3.6.expected
@@ -75,16 +74,6 @@ ln -sf "$binary" "$folder/bin/etcd"
 
 "$folder/common.test" -test.list . | grep '^Test' | grep -E "$pattern" >"$folder/tests"
 run "$folder/tests" >"$folder/results"
-# On a busy machine a client's ten seconds can pass; what fails again fails. A test without a result was cut off.
-grep -vxFf <(sed 's/^[A-Z]* //' "$folder/results" | grep -vxFf <(sed -n 's/^FAIL //p' "$folder/results")) \
-  "$folder/tests" | grep -vxFf <(sed 's/ .*//' "$expected") >"$folder/again" || true
-if [ -s "$folder/again" ]; then
-  echo "a second attempt for: $(tr '\n' ' ' <"$folder/again")"
-  mkdir -p "$folder/first" && cp "$folder"/group-*.log "$folder/first"
-  grep -vxFf <(sed 's/^/FAIL /' "$folder/again") "$folder/results" >"$folder/kept" || true
-  run "$folder/again" >"$folder/second"
-  cat "$folder/kept" "$folder/second" >"$folder/results"
-fi
 
 passed=$(grep -c '^PASS ' "$folder/results" || true)
 skipped=$(grep -c '^SKIP ' "$folder/results" || true)
@@ -92,15 +81,11 @@ echo "$passed of $(wc -l <"$folder/tests") tests passed, $skipped skip themselve
 status=0
 while read -r name; do
   if grep -qE "^(PASS|SKIP) $name\$" "$folder/results"; then
-    if grep -q "^$name " "$expected"; then echo "passes, although listed as a failure: $name"; fi
+    if grep -q "^$name " "$expected"; then echo "passes, although listed as a failure: $name"; status=1; fi
   elif ! grep -q "^$name " "$expected"; then
     echo "unexpected failure: $name"
     grep -hE -A12 "^    --- FAIL: $name|_test.go:[0-9]+: *\$" "$folder"/group-*.log | cut -c1-300 | head -30 || true
     status=1
   fi
 done <"$folder/tests"
-if [ "$pattern" = . ] && [ "$passed" -lt "$BAR" ]; then
-  echo "fewer than $BAR passed"
-  status=1
-fi
 exit "$status"

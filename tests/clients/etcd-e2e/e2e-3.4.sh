@@ -3,15 +3,14 @@
 #
 #   tests/clients/etcd-e2e/e2e-3.4.sh [REGEX]      all tests of the v3 API, or those whose name matches
 #
-# Installs what it needs, builds the suite, runs every test in a process of its own, and compares with
-# e2e-3.4.expected: a failure that is not listed there ends in status 1, and so does a run with fewer passes than BAR.
-# Listed tests that pass are named. The suite has fixed ports, so two halves run at a time only where network namespaces
+# Needs the programs of `.ci/install deep`. Builds the suite, runs every test in a process of its own, and compares with
+# e2e-3.4.expected: a failure that is not listed there ends in status 1, and so does a listed test that passes.
+# The suite has fixed ports, so two halves run at a time only where network namespaces
 # can be made; otherwise one runs after the other. Only processes of this run are ended.
 set -euo pipefail
 self=$(realpath "$0")
 cd "$(dirname "$self")/../../.."
 
-BAR=200
 folder=$(pwd)/target/etcd-e2e-3.4
 expected=$(pwd)/tests/clients/etcd-e2e/e2e-3.4.expected
 binary=${BINNACLE:-$(pwd)/target/debug/binnacle}
@@ -66,9 +65,6 @@ if [ "$pattern" = --half ]; then
   exit
 fi
 
-if [ ! -d "$package/tests/e2e" ] || ! (type go etcdctl curl ip unshare) >/dev/null 2>&1; then
-  apt-get update -qq && apt-get install -y -qq golang-etcd-server-dev golang-go etcd-client curl iproute2 util-linux >/dev/null
-fi
 mkdir -p "$folder/bin" "$folder/logs"
 if [ ! -x "$folder/e2e.test" ]; then
   GO111MODULE=off GOPATH=/usr/share/gocode go test -c -o "$folder/e2e.test" go.etcd.io/etcd/tests/e2e
@@ -81,14 +77,6 @@ cp tests/clients/etcd-e2e/etcd.conf.yml.sample "$folder/etcd.conf.yml.sample"
 
 "$folder/e2e.test" -test.list . | grep '^Test' | grep -vE "$not_ours" | grep -E "$pattern" >"$folder/tests"
 run "$folder/tests" >"$folder/results"
-# On a busy machine a client's ten seconds can pass; what fails again fails.
-sed -n 's/^fail //p' "$folder/results" | grep -vxFf <(sed 's/ .*//' "$expected") >"$folder/again" || true
-if [ -s "$folder/again" ]; then
-  echo "a second attempt for: $(tr '\n' ' ' <"$folder/again")"
-  grep -vxFf <(sed 's/^/fail /' "$folder/again") "$folder/results" >"$folder/first" || true
-  run "$folder/again" >"$folder/second"
-  cat "$folder/first" "$folder/second" >"$folder/results"
-fi
 
 passed=$(grep -c '^pass ' "$folder/results" || true)
 total=$(wc -l <"$folder/tests")
@@ -99,12 +87,8 @@ while read -r name; do
   echo "unexpected failure: $name"
   tail -5 "$folder/logs/$name"
   status=1
-done < <(sed -n 's/^fail //p' "$folder/results")
+done < <(grep -vxFf <(sed -n 's/^pass //p' "$folder/results") "$folder/tests")
 while read -r name _; do
-  if grep -qx "pass $name" "$folder/results"; then echo "passes, although listed as a failure: $name"; fi
+  if grep -qx "pass $name" "$folder/results"; then echo "passes, although listed as a failure: $name"; status=1; fi
 done <"$expected"
-if [ "$pattern" = . ] && [ "$passed" -lt "$BAR" ]; then
-  echo "fewer than $BAR passed"
-  status=1
-fi
 exit "$status"

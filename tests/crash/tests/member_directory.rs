@@ -11,7 +11,7 @@ use std::time::Instant;
 use replica::crash_suite;
 use serde_json::json;
 
-/// For a short run. .ci/run tries more.
+/// For a short run. `cargo xtask deep` tries more.
 const STATES: u64 = 8_000;
 const SEED: u64 = 2_000_000;
 

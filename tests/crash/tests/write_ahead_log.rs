@@ -11,7 +11,7 @@ use std::time::Instant;
 use serde_json::json;
 use wal::crash_suite;
 
-/// For a short run. .ci/run tries more.
+/// For a short run. `cargo xtask deep` tries more.
 const STATES: u64 = 100_000;
 const SEED: u64 = 1_000_000;
 

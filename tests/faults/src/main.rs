@@ -118,8 +118,8 @@ async fn all_runs(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.lying_disks
         && !(capabilities.contains(&Capability::Disks) && capabilities.contains(&Capability::Strace))
     {
-        println!("skipped: this machine allows no disks that lie");
-        return Ok(ExitCode::SUCCESS);
+        println!("required, but this machine allows no disks that lie");
+        return Ok(ExitCode::FAILURE);
     }
     for seed in arguments.seed..arguments.seed.saturating_add(arguments.runs) {
         let name = match arguments.workload {

@@ -1,0 +1,194 @@
+//! The long suites, which `.ci/run` leaves to this command: before a release, and before an issue is closed.
+//!
+//! Invariants: every chosen suite runs, whatever the ones before it found. Any finding, missing program or overrun
+//! fails the command. Nothing is tried twice. Not here: what must pass for every change (`.ci/run`).
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Only these suites.
+    suites: Vec<String>,
+    /// List the suites and run none.
+    #[arg(long)]
+    list: bool,
+    /// Folder for the output of each suite.
+    #[arg(long, default_value = "target/deep")]
+    dir: PathBuf,
+}
+
+struct Suite {
+    name: &'static str,
+    about: &'static str,
+    /// Commands for bash, in the root of the repository.
+    script: &'static str,
+}
+
+/// Ends a suite that hangs.
+const SUITE_TIME_MAX: &str = "60m";
+/// Of a suite that fails.
+const LINES_SHOWN: usize = 40;
+
+const PREPARATION: Suite = Suite {
+    name: "preparation",
+    about: "builds everything, and installs the other programs",
+    script: "cargo build --workspace --all-targets --locked; .ci/install deep",
+};
+
+/// With `--package` instead, cargo would choose other features and compile everything once more.
+const PRELUDE: &str = r#"
+    suite() { cargo test --workspace --locked --test "$@"; }
+    export PATH="$PWD/target/clients/go:$PATH" GOTOOLCHAIN=local
+    etcd=$PWD/target/clients/etcd-3.6
+"#;
+
+const SUITES: &[Suite] = &[
+    Suite {
+        name: "upgrade",
+        about: "members are replaced one by one, from each release and back",
+        script: r#"for release in tests/releases/*/store.answers; do
+                     old=$(tests/releases/build.sh "$(basename "$(dirname "$release")")")
+                     BINNACLE_OLD=$old suite rolling -- --ignored
+                   done"#,
+    },
+    Suite {
+        name: "etcd-e2e",
+        about: "etcd's own end-to-end tests of 3.4 and 3.6",
+        script: "tests/clients/etcd-e2e/e2e-3.4.sh; tests/clients/etcd-e2e/common-3.6.sh",
+    },
+    Suite {
+        name: "differential",
+        about: "random calls to ours and to etcd, from a seed that is new with each commit",
+        script: r#"seed=$((16#$(git rev-parse --short=7 HEAD)))
+                   echo "DIFFERENTIAL_SEEDS=$seed"
+                   ETCD_BIN=$etcd DIFFERENTIAL_SEEDS=$seed DIFFERENTIAL_LINES=60 suite differential -- --ignored --nocapture"#,
+    },
+    Suite {
+        name: "faults",
+        about: "longer faults of network, disks, clocks and members on real processes",
+        script: "target/debug/faults --require all --seed 2 --seconds 120 --report target/faults",
+    },
+    Suite {
+        name: "crash",
+        about: "more crash points of the log and of a member's directory",
+        script: "CRASH_STATES=100000 suite write_ahead_log; CRASH_STATES=40000 suite member_directory",
+    },
+    Suite {
+        name: "load",
+        about: "long load, overload, and a run of the benchmark beside etcd",
+        script: r#"suite cluster -- --ignored
+                   suite hostile -- --ignored --test-threads=1 --nocapture
+                   target/debug/bench store --etcd "$etcd" --members 3 --clients 64 --loads put,linearizable \
+                     --seconds 4 --rounds 1 --preload 2000"#,
+    },
+    Suite {
+        name: "packages",
+        about: "the Debian package, the tar archive and the container image",
+        script: "tests/clients/dist.sh target/debug/binnacle target/debug/xtask",
+    },
+    Suite { name: "install", about: "cargo install from a git URL", script: "tests/clients/install.sh" },
+    Suite {
+        name: "zoo",
+        about: "the crash suites and the simulation find each planted bug",
+        script: "target/debug/xtask zoo",
+    },
+];
+
+#[expect(clippy::print_stdout, reason = "the list is the output")]
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let suites = chosen(&arguments.suites)?;
+    if arguments.list {
+        suites.iter().for_each(|suite| println!("{:14}{}", suite.name, suite.about));
+        return Ok(());
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    fs::create_dir_all(&arguments.dir).with_context(|| format!("cannot make {}", arguments.dir.display()))?;
+    ensure!(passes(&PREPARATION, &root, &arguments.dir)?, "no suite has run");
+    run_all(&suites, &root, &arguments.dir)
+}
+
+fn chosen(names: &[String]) -> Result<Vec<&'static Suite>> {
+    if let Some(unknown) = names.iter().find(|name| SUITES.iter().all(|suite| suite.name != *name)) {
+        bail!("there is no suite {unknown:?}; --list shows them");
+    }
+    Ok(SUITES
+        .iter()
+        .filter(|suite| names.is_empty() || names.iter().any(|name| name == suite.name))
+        .collect())
+}
+
+#[expect(clippy::print_stdout, reason = "the results are the output")]
+fn run_all(suites: &[&Suite], root: &Path, logs: &Path) -> Result<()> {
+    let mut failed = Vec::new();
+    for suite in suites {
+        if !passes(suite, root, logs)? {
+            failed.push(suite.name);
+        }
+    }
+    println!("deep: {} passed, {} failed", suites.len() - failed.len(), failed.len());
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+#[expect(clippy::print_stdout, reason = "the results are the output")]
+fn passes(suite: &Suite, root: &Path, logs: &Path) -> Result<bool> {
+    println!("{}: {}", suite.name, suite.about);
+    let (began, log) = (Instant::now(), logs.join(format!("{}.log", suite.name)));
+    let output = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
+    let mut command = Command::new("timeout");
+    command.args(["--kill-after=10", SUITE_TIME_MAX, "bash", "-euo", "pipefail", "-c"]);
+    command.arg(format!("{PRELUDE}{}", suite.script)).current_dir(root);
+    // `cargo run` describes this package in them, and build scripts of others would run again.
+    for name in std::env::vars_os().map(|(name, _)| name).filter(is_about_this_package) {
+        command.env_remove(name);
+    }
+    let status = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).status()?;
+    let seconds = began.elapsed().as_secs();
+    if status.success() {
+        println!("  passed in {seconds} s");
+        return Ok(true);
+    }
+    let said = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
+    let lines: Vec<&str> = said.lines().collect();
+    lines[lines.len().saturating_sub(LINES_SHOWN)..].iter().for_each(|line| println!("  | {line}"));
+    println!("  FAILED after {seconds} s ({status}); all output is in {}", log.display());
+    Ok(false)
+}
+
+fn is_about_this_package(variable: &OsString) -> bool {
+    let name = variable.to_string_lossy();
+    name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_failed_command_fails_the_run_and_later_suites_still_run() {
+        let dir = std::env::temp_dir().join(format!("deep-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let suite = |name, script| Suite { name, about: "", script };
+        let suites = [
+            suite("first", "false; true"),
+            suite("missing", "no-such-program | cat"),
+            suite("last", "echo ran"),
+        ];
+        let error = run_all(&suites.each_ref(), &dir, &dir).unwrap_err();
+        assert_eq!(error.to_string(), "failed: first, missing");
+        assert_eq!(fs::read_to_string(dir.join("last.log")).unwrap(), "ran\n");
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_misspelt_suite_is_an_error() {
+        assert!(chosen(&["zo".to_owned()]).is_err());
+        assert_eq!(chosen(&[]).unwrap().len(), SUITES.len());
+    }
+}
