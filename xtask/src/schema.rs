@@ -18,16 +18,16 @@ use protobuf::Messages;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// `_definitions.json` of one version, from the Python package kubernetes-validate
+    /// `api/openapi-spec/swagger.json` of the Go module k8s.io/kubernetes
     #[arg(long)]
     definitions: PathBuf,
-    /// `src` folder of the crate k8s-pb of the same version
-    #[arg(long)]
-    protobuf: PathBuf,
+    /// Folders of the Go modules with the types of the same version; their `generated.proto` files are read
+    #[arg(long, required = true, num_args = 1..)]
+    protobuf: Vec<PathBuf>,
     /// Output of `go run . presence` in xtask/go
     #[arg(long)]
     presence: PathBuf,
-    /// Version that the table describes, such as 1.35
+    /// Version that the table describes, such as 1.36
     #[arg(long)]
     version: String,
     /// Where to write the table
@@ -64,7 +64,7 @@ struct PresenceFacts {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let definitions: Value =
         serde_json::from_slice(&std::fs::read(&arguments.definitions).context("definitions")?)?;
-    let definitions = definitions["$defs"].as_object().context("definitions lack $defs")?;
+    let definitions = definitions["definitions"].as_object().context("the document has no definitions")?;
     let messages = Messages::read(&arguments.protobuf)?;
     let presence = read_presence(&std::fs::read_to_string(&arguments.presence).context("presence")?)?;
 
@@ -252,8 +252,7 @@ fn kind(property: &Value, owner: &str) -> Result<String> {
         let name = short_name(reference.rsplit('/').next().unwrap_or_default());
         return Ok(scalar(&name).map_or_else(|| relative(&name, owner), str::to_owned));
     }
-    // `["string", "null"]` as well as `"string"`
-    let declared = property["type"].as_str().or_else(|| property["type"][0].as_str()).unwrap_or_default();
+    let declared = property["type"].as_str().unwrap_or_default();
     Ok(match (declared, property["format"].as_str()) {
         ("string", None) => "s".to_owned(),
         ("string", Some("byte")) => "B".to_owned(),
@@ -310,7 +309,7 @@ fn check_references(types: &BTreeMap<String, String>) -> Result<()> {
     Ok(())
 }
 
-/// Gives the same key for the names in JSON, in Go and in prost's code.
+/// Gives the same key for the names in JSON, in Go and in protobuf.
 fn fold(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }

@@ -27,6 +27,7 @@ pub mod table;
 pub mod time;
 pub mod url;
 pub mod validate;
+pub mod version;
 
 pub use ::yaml;
 

@@ -18,6 +18,8 @@ pub struct Schema {
 struct Slot {
     /// Lines of the type, the first with its name
     lines: &'static str,
+    /// The same for fields that `extra.tbl` adds to a generated type; otherwise empty
+    added: &'static str,
     parsed: OnceLock<Option<Type>>,
 }
 
@@ -121,9 +123,12 @@ impl Schema {
     pub fn builtin() -> &'static Schema {
         static SCHEMA: OnceLock<Schema> = OnceLock::new();
         SCHEMA.get_or_init(|| {
-            let texts = [include_str!("../schema/kubernetes-1.35.tbl"), include_str!("../schema/extra.tbl")];
-            let slots = texts.into_iter().flat_map(table::split);
-            let types = slots.map(|(name, lines)| (name, Slot { lines, parsed: OnceLock::new() })).collect();
+            let texts = [include_str!("../schema/kubernetes-1.36.tbl"), include_str!("../schema/extra.tbl")];
+            let mut types = HashMap::new();
+            for (name, lines) in texts.into_iter().flat_map(table::split) {
+                let first = Slot { lines, added: "", parsed: OnceLock::new() };
+                types.entry(name).and_modify(|slot: &mut Slot| slot.added = lines).or_insert(first);
+            }
             Schema { types }
         })
     }
@@ -131,7 +136,7 @@ impl Schema {
     /// Looks a type up by its short name, such as `core.v1.Pod`.
     pub fn type_(&self, name: &str) -> Option<&Type> {
         let slot = self.types.get(name)?;
-        slot.parsed.get_or_init(|| table::parse(slot.lines, |name| self.name(name))).as_ref()
+        slot.parsed.get_or_init(|| table::parse(slot.lines, slot.added, |name| self.name(name))).as_ref()
     }
 
     /// Names of all types, in no order.

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 
-use crate::config::{Config, ConfigError};
+use crate::config::{AuthorizationMode, Config, ConfigError};
 
 /// The Kubernetes API server on an etcd v3 store.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "Kubernetes", bin_name = "kube-apiserver", version = crate::version::GIT_VERSION, disable_version_flag = false, term_width = 110)]
+#[command(name = "Kubernetes", bin_name = "kube-apiserver", version = apimachinery::version::git_version(), disable_version_flag = false, term_width = 110)]
 pub struct Flags {
     /// Address to listen on; unspecified means all interfaces
     #[arg(long, default_value = "0.0.0.0")]
@@ -217,8 +217,14 @@ impl Flags {
     pub fn into_config(self, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
         let tls_self_signed = self.tls_cert_file.is_none() && self.tls_private_key_file.is_none();
         let (tls_cert_file, tls_private_key_file) = self.key_pair();
+        let authorization = self.authorization.into_config(warnings)?;
+        let allows_all = authorization.modes.contains(&AuthorizationMode::AlwaysAllow);
+        if allows_all && self.anonymous_auth.0 {
+            let why = "--anonymous-auth is set to false: the mode AlwaysAllow would give anonymous requests every right";
+            warnings.push(why.to_owned());
+        }
         let config = Config {
-            authorization: self.authorization.into_config(warnings)?,
+            authorization,
             oidc: self.tokens.oidc()?,
             token_webhook: self.tokens.webhook(),
             authentication_file: self.tokens.authentication_config,
@@ -246,7 +252,7 @@ impl Flags {
             service_account_extend_token_expiration: self.service_account_extend_token_expiration.0,
             bootstrap_token_auth: self.identity.enable_bootstrap_token_auth.0,
             front_proxy: self.identity.front_proxy(),
-            anonymous_auth: self.anonymous_auth.0,
+            anonymous_auth: self.anonymous_auth.0 && !allows_all,
             encryption_file: self.identity.encryption_provider_config,
             encryption_reload: self.identity.encryption_provider_config_automatic_reload.0,
             kubelet_client_certificate: self.kubelet_client_certificate,
@@ -375,7 +381,6 @@ fn port_range(text: &str) -> Result<(u16, u16), ConfigError> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::config::AuthorizationMode;
 
     pub(super) fn parse(line: &str) -> Result<(Config, Vec<String>), String> {
         let mut warnings = Vec::new();

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 
 use crate::discovery::{Document, Made, is_served};
 use crate::request_info::query_value;
-use crate::{ApiServer, Authorized, Body, aggregation, response, version};
+use crate::{ApiServer, Authorized, Body, aggregation, response};
 
 /// The media type in a form that Go's parser accepts. Clients request it with an `@`, which that parser refuses in a
 /// response.
@@ -209,7 +209,7 @@ fn document(catalog: &Catalog, group: &str, version: &str) -> Value {
 }
 
 fn info() -> Value {
-    json!({"title": "Kubernetes", "version": version::GIT_VERSION})
+    json!({"title": "Kubernetes", "version": apimachinery::version::git_version()})
 }
 
 #[cfg(test)]

@@ -1,24 +1,20 @@
 //! The response to `/version`, which `kubectl version` prints.
 //!
-//! The minor version is that of the Kubernetes API in our table of kinds.
-//! Not here: the release of this program.
+//! Not here: the numbers (`apimachinery::version`).
 
+use apimachinery::version::{MAJOR, MINOR, git_version};
 use serde_json::json;
-
-pub(crate) const MAJOR: &str = "1";
-pub(crate) const MINOR: &str = "35";
-pub(crate) const GIT_VERSION: &str = "v1.35.0";
 
 /// The `version.Info` object.
 pub(crate) fn info() -> serde_json::Value {
     json!({
-        "major": MAJOR,
-        "minor": MINOR,
-        "emulationMajor": MAJOR,
-        "emulationMinor": MINOR,
-        "minCompatibilityMajor": MAJOR,
-        "minCompatibilityMinor": "34",
-        "gitVersion": format!("{GIT_VERSION}+binnacle-{}", env!("CARGO_PKG_VERSION")),
+        "major": MAJOR.to_string(),
+        "minor": MINOR.to_string(),
+        "emulationMajor": MAJOR.to_string(),
+        "emulationMinor": MINOR.to_string(),
+        "minCompatibilityMajor": MAJOR.to_string(),
+        "minCompatibilityMinor": (MINOR - 1).to_string(),
+        "gitVersion": format!("{}+binnacle-{}", git_version(), env!("CARGO_PKG_VERSION")),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",
@@ -44,7 +40,8 @@ mod tests {
         let info = super::info();
         let text = info["gitVersion"].as_str().unwrap();
         let (release, build) = text.strip_prefix('v').unwrap().split_once('+').unwrap();
-        assert_eq!(release.split('.').filter(|part| part.parse::<u32>().is_ok()).count(), 3);
+        assert_eq!(release, "1.36.0");
+        assert_eq!((info["minor"].as_str(), info["minCompatibilityMinor"].as_str()), (Some("36"), Some("35")));
         assert!(build.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)));
     }
 }

@@ -1,19 +1,18 @@
-//! Reads message fields and their tags from sources that prost-build generated.
+//! Reads message fields and their tags from the files `generated.proto` of Kubernetes' Go modules.
 //!
-//! The sources have a fixed layout (an attribute line, then `pub name: type,`), so they are read line by line; an
-//! unknown layout is an error. Names are compared in lower case without punctuation, because prost changes their
-//! spelling.
+//! The files have a fixed layout (one field a line, no nested messages), so they are read line by line; an unknown
+//! layout is an error. Names are compared in lower case without punctuation, because JSON spells some differently.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
 struct Field {
     tag: u32,
-    /// Arguments of prost's attribute: `message, optional`, `string, repeated`, `btree_map = "string, message"`
-    attribute: String,
+    /// Label and type: `optional message`, `repeated string`
+    declared: String,
     /// Folded name of the message, if it is one
     message: Option<String>,
 }
@@ -29,48 +28,41 @@ pub(super) struct Place {
 pub(super) struct Messages(BTreeMap<String, BTreeMap<String, Field>>);
 
 impl Messages {
-    pub(super) fn read(root: &Path) -> Result<Messages> {
+    pub(super) fn read(folders: &[PathBuf]) -> Result<Messages> {
         let mut messages = Messages(BTreeMap::new());
-        messages.read_folder(root, &mut Vec::new())?;
+        for folder in folders {
+            messages.read_folder(folder)?;
+        }
         Ok(messages)
     }
 
-    fn read_folder(&mut self, folder: &Path, module: &mut Vec<String>) -> Result<()> {
+    fn read_folder(&mut self, folder: &Path) -> Result<()> {
         for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
             let path = entry?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
-                module.push(name);
-                self.read_folder(&path, module)?;
-                module.pop();
-            } else if name == "mod.rs" {
+                self.read_folder(&path)?;
+            } else if path.ends_with("generated.proto") {
                 let text = std::fs::read_to_string(&path)?;
-                self.read_module(&text, module).with_context(|| path.display().to_string())?;
+                self.read_file(&text).with_context(|| path.display().to_string())?;
             }
         }
         Ok(())
     }
 
-    fn read_module(&mut self, text: &str, module: &[String]) -> Result<()> {
+    fn read_file(&mut self, text: &str) -> Result<()> {
+        let mut package = "";
         let mut current = None;
-        let mut attribute: Option<String> = None;
-        let mut declaration = String::new();
-        for line in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
-            if let Some(name) = line.strip_prefix("pub struct ") {
-                let key = qualified(module, name.trim_end_matches(" {}").trim_end_matches(" {"));
-                self.0.insert(key.clone(), BTreeMap::new());
-                current = Some(key);
-            } else if let Some(rest) = line.strip_prefix("#[prost(") {
-                attribute = Some(rest.trim_end_matches(")]").to_owned());
-                declaration.clear();
-            } else if let Some(words) = &attribute {
-                declaration.push_str(line);
-                if line.ends_with(',') {
-                    let owner = current.as_ref().context("a field outside of a message")?;
-                    let (name, field) = parse_field(words, &declaration, module)?;
-                    self.0.entry(owner.clone()).or_default().insert(name, field);
-                    attribute = None;
-                }
+        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")) {
+            if let Some(name) = line.strip_prefix("package ") {
+                package = name.trim_end_matches(';');
+            } else if let Some(name) = line.strip_prefix("message ") {
+                let key = folded_name(&format!("{package}.{}", name.trim_end_matches(" {")));
+                current = Some(self.0.entry(key).or_default());
+            } else if line == "}" {
+                current = None;
+            } else if let Some(fields) = &mut current {
+                let (name, field) = parse_field(line, package).with_context(|| format!("not a field: {line}"))?;
+                fields.insert(name, field);
             }
         }
         Ok(())
@@ -86,7 +78,7 @@ impl Messages {
         let fields = self.0.get(&name.to_ascii_lowercase())?;
         let embedded_types = inlined.get(&name.to_ascii_lowercase()).map_or(&[][..], Vec::as_slice);
         let mut places = BTreeMap::new();
-        for field in fields.values().filter(|field| field.attribute.starts_with("message, optional")) {
+        for field in fields.values().filter(|field| field.declared == "optional message") {
             let Some(embedded) = &field.message else { continue };
             if !embedded_types.contains(embedded) {
                 continue;
@@ -111,13 +103,13 @@ impl Messages {
             .context("no such field")?;
         let reference =
             || json!({"$ref": format!("/{}", original(field.message.as_deref().unwrap_or_default()))});
-        Ok(match field.attribute.as_str() {
-            "string, optional" => json!({"type": "string"}),
-            "string, repeated" => json!({"type": "array", "items": {"type": "string"}}),
-            "bool, optional" => json!({"type": "boolean"}),
-            "int64, optional" => json!({"type": "integer", "format": "int64"}),
-            "message, optional" => reference(),
-            "message, repeated" => json!({"type": "array", "items": reference()}),
+        Ok(match field.declared.as_str() {
+            "optional string" => json!({"type": "string"}),
+            "repeated string" => json!({"type": "array", "items": {"type": "string"}}),
+            "optional bool" => json!({"type": "boolean"}),
+            "optional int64" => json!({"type": "integer", "format": "int64"}),
+            "optional message" => reference(),
+            "repeated message" => json!({"type": "array", "items": reference()}),
             other => bail!("no property for {other}"),
         })
     }
@@ -133,32 +125,21 @@ fn original(folded: &str) -> &'static str {
     }
 }
 
-fn parse_field(attribute: &str, declaration: &str, module: &[String]) -> Result<(String, Field)> {
-    let (words, tag) = attribute.rsplit_once(", tag = ").with_context(|| format!("no tag: {attribute}"))?;
-    let tag = tag.trim_matches('"').parse()?;
-    let declaration =
-        declaration.strip_prefix("pub ").with_context(|| format!("not a field: {declaration}"))?;
-    let (name, declared) = declaration.split_once(':').with_context(|| format!("no type: {declaration}"))?;
-    let message = words.contains("message").then(|| message_name(declared, module));
-    Ok((super::fold(name.trim_start_matches("r#")), Field { tag, attribute: words.to_owned(), message }))
+/// Reads `optional TYPE NAME = TAG;`, the same with `repeated`, or `map<KEY, VALUE> NAME = TAG;`.
+fn parse_field(line: &str, package: &str) -> Option<(String, Field)> {
+    let (declaration, tag) = line.strip_suffix(';')?.rsplit_once(" = ")?;
+    let (declared, name) = declaration.rsplit_once(' ')?;
+    let (label, type_name) = declared.split_once(' ')?;
+    // Messages begin with a capital letter, or with a dot if they are of another package.
+    let is_message = type_name.starts_with(|first: char| first == '.' || first.is_ascii_uppercase());
+    let message = (is_message && !label.starts_with("map<")).then(|| match type_name.strip_prefix('.') {
+        Some(full_name) => folded_name(full_name),
+        None => folded_name(&format!("{package}.{type_name}")),
+    });
+    let declared = format!("{label} {}", if is_message { "message" } else { type_name });
+    Some((super::fold(name), Field { tag: tag.parse().ok()?, declared, message }))
 }
 
-/// Folded name of the innermost type of a declaration, resolved relative to its module.
-fn message_name(declared: &str, module: &[String]) -> String {
-    let inner = declared.trim().trim_end_matches([',', '>']);
-    let inner = inner.rsplit(['<', ',']).next().unwrap_or_default().trim();
-    let mut path: Vec<String> = module.to_vec();
-    let mut name = inner;
-    while let Some(rest) = name.strip_prefix("super::") {
-        path.pop();
-        name = rest;
-    }
-    let (modules, last) = name.rsplit_once("::").unwrap_or(("", name));
-    path.extend(modules.split("::").filter(|part| !part.is_empty()).map(str::to_owned));
-    qualified(&path, last)
-}
-
-fn qualified(module: &[String], name: &str) -> String {
-    let from = module.len().saturating_sub(2);
-    format!("{}.{name}", module[from..].join(".")).to_ascii_lowercase()
+fn folded_name(full_name: &str) -> String {
+    super::short_name(full_name).to_ascii_lowercase()
 }

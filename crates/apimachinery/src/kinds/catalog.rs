@@ -75,6 +75,22 @@ impl Catalog {
         catalog
     }
 
+    /// The same generation without the resources that are switched off, and without the versions and groups that this
+    /// leaves empty.
+    pub fn without(&self, is_off: impl Fn(&Resource) -> bool) -> Catalog {
+        let resources: Vec<_> = self.resources.iter().filter(|resource| !is_off(resource)).cloned().collect();
+        let mut groups = self.groups.clone();
+        for Group { name, versions } in &mut groups {
+            versions.retain(|version| resources.iter().any(|row| row.group == *name && row.version == *version));
+        }
+        groups.retain(|group| !group.versions.is_empty());
+        Catalog {
+            by_storage: self.by_storage.clone(),
+            ending: self.ending.clone(),
+            ..Catalog::new(self.generation, groups, resources)
+        }
+    }
+
     /// Whether the definition of the resource is being deleted. Then its objects are deleted, and no new ones can be
     /// created.
     pub fn is_ending(&self, resource: &Resource) -> bool {

@@ -25,12 +25,13 @@ pub(super) fn split(text: &'static str) -> impl Iterator<Item = (&'static str, &
     })
 }
 
-/// Parses one type; `resolve` gives the table's own copy of a type's name.
-pub(super) fn parse(lines: &'static str, resolve: impl Fn(&str) -> Option<&'static str>) -> Option<Type> {
+/// Parses one type, with the fields of `added`; `resolve` gives the table's own copy of a type's name.
+pub(super) fn parse(lines: &'static str, added: &'static str, resolve: impl Fn(&str) -> Option<&'static str>) -> Option<Type> {
     let mut rows = lines.lines();
     let mut head = rows.next()?.split(' ');
     let name = head.next()?;
     let atomic = head.next() == Some("atomic");
+    let rows = rows.chain(added.lines().skip(1));
     let mut fields = rows.map(|row| field(row, name, &resolve)).collect::<Option<Vec<Field>>>()?;
     fields.sort_by(|a, b| a.name.cmp(b.name));
     let mut message = Message::default();

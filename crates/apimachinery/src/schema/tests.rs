@@ -81,12 +81,12 @@ fn an_unknown_type_or_field_is_none() {
 /// The generated table is changed by the generator only: `cargo run -p xtask -- schema`.
 #[test]
 fn the_generated_table_is_the_one_that_was_reviewed() {
-    let text = include_str!("../../schema/kubernetes-1.35.tbl");
+    let text = include_str!("../../schema/kubernetes-1.36.tbl");
     // FNV-1a, 64 bits: enough to notice an edit.
     let hash = text
         .bytes()
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    assert_eq!(format!("{hash:016x}"), "57e96c14169375c1");
+    assert_eq!(format!("{hash:016x}"), "e04cb9994cbc4837");
 }
 
 #[test]

@@ -117,6 +117,21 @@ mod tests {
     use super::super::tests::parse;
 
     #[test]
+    fn always_allow_turns_anonymous_requests_off() {
+        for (line, is_on) in [
+            ("--authorization-mode=AlwaysAllow", false),
+            ("--authorization-mode=RBAC,AlwaysAllow --anonymous-auth=true", false),
+            ("--authorization-mode=RBAC", true),
+            // As upstream, which looks at the flag only.
+            ("--authorization-config=/c", true),
+        ] {
+            let (config, warnings) = parse(line).unwrap();
+            assert_eq!(config.anonymous_auth, is_on, "{line}");
+            assert_eq!(warnings.iter().any(|line| line.contains("--anonymous-auth")), !is_on, "{line}");
+        }
+    }
+
+    #[test]
     fn modes_and_their_files_belong_together() {
         for (line, expected) in [
             ("--authorization-mode=XBAC", "authorization-mode \"XBAC\" is not a valid mode"),
