@@ -95,6 +95,7 @@ fn endpoint(server: &ApiServer, service: &Value) -> Result<Endpoint, outbound::C
     let behind = Service { namespace: text("namespace"), name: text("name"), port };
     let resolver = server.registry().webhooks().resolver();
     let endpoint = Endpoint::of_service(behind, "", resolver, options(server.config(), spec)?)?;
+    let endpoint = endpoint.through(server.config().egress.cluster.as_ref());
     endpoints.lock().insert(name.to_owned(), (spec.clone(), endpoint.clone()));
     Ok(endpoint)
 }
@@ -126,7 +127,11 @@ pub(crate) async fn answer(
         false => sent.await,
     };
     match sent {
-        Ok(answer) if answer.status().is_redirection() && answer.headers().contains_key(LOCATION) => {
+        Ok(answer)
+            if server.config().aggregator_rejects_redirects
+                && answer.status().is_redirection()
+                && answer.headers().contains_key(LOCATION) =>
+        {
             let why = "the backend attempted to redirect this request, which is not permitted";
             Ok(response::text(StatusCode::BAD_GATEWAY, why))
         }

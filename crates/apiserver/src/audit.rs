@@ -9,6 +9,7 @@
 //! Not here: outputs (`audit/sinks.rs`), policies (`audit/policy.rs`).
 
 mod event;
+mod legacy;
 mod log;
 mod payload;
 mod policy;
@@ -99,7 +100,7 @@ impl Audit {
                 .map_err(|why| StartError::Config(ConfigError::Usage(why)))
         });
         let policy = policy.transpose()?;
-        Ok(Audit { sinks: Arc::new(Sinks::open(audit, metrics, tasks)?), policy, routine: audit.routine })
+        Ok(Audit { sinks: Arc::new(Sinks::open(config, metrics, tasks)?), policy, routine: audit.routine })
     }
 
     /// Waits until all events so far are in the log.

@@ -9,6 +9,7 @@
 mod bootstrap_tokens;
 mod configuration;
 mod csv;
+mod external_signer;
 mod front_proxy;
 pub(crate) mod last_uses;
 mod oidc;
@@ -90,6 +91,8 @@ pub(crate) struct Authenticator {
     tokens: Option<Fresh<TokenFile>>,
     service_accounts: ServiceAccountTokens,
     bootstrap_tokens: bool,
+    /// Whether the subject of a client certificate may name a uid.
+    uid_of_certificate: bool,
     others: Fresh<Configuration>,
     reviewer: Option<Reviewer>,
     anonymous: Anonymous,
@@ -121,7 +124,8 @@ impl Authenticator {
             (None, Some(oidc)) => configuration::of_flags(oidc, &own),
             (None, None) => Ok(Configuration::default()),
         });
-        let reviewer = config.token_webhook.as_ref().map(Reviewer::new).transpose();
+        let proxy = config.egress.control_plane.as_ref();
+        let reviewer = config.token_webhook.as_ref().map(|webhook| Reviewer::new(webhook, proxy)).transpose();
         Ok(Authenticator {
             others: others.map_err(CredentialsError::Tokens)?,
             reviewer: reviewer.map_err(CredentialsError::Tokens)?,
@@ -130,6 +134,7 @@ impl Authenticator {
             tokens,
             service_accounts,
             bootstrap_tokens: config.bootstrap_token_auth,
+            uid_of_certificate: config.feature_gates.is_on("AllowParsingUserUIDFromCertAuth"),
             anonymous: Anonymous { enabled: config.anonymous_auth, paths: Vec::new() },
         })
     }
@@ -156,7 +161,8 @@ impl Authenticator {
         }
         if let Some(authority) = &self.authority {
             match authority.get().user(certificates) {
-                Ok(Some(user)) => return Ok(user),
+                Ok(Some(user)) if self.uid_of_certificate => return Ok(user),
+                Ok(Some(user)) => return Ok(Arc::new(User { uid: String::new(), ..User::clone(&user) })),
                 Ok(None) => {}
                 Err(why) => failures.push(why),
             }
@@ -228,6 +234,7 @@ impl Authenticator {
             }
         }
         let refused = |why: &str| Bearer::Refused { why: why.to_owned(), may_be_early: false };
+        self.service_accounts.refresh_keys(Some(token)).await;
         match self.service_accounts.judge(token, audiences, now_s(), lookup) {
             Verdict::User(user, audiences) => Bearer::User(proven(user), audiences),
             Verdict::Foreign => rarely(self.foreign(token, audiences, common)).await,

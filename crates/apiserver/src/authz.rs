@@ -268,7 +268,7 @@ impl Authorizer {
         audit.annotate("authorization.k8s.io/reason", reason);
         server.metrics().authorized(counted);
         decision.or_refuse(&attributes)?;
-        let catalog = server.registry().catalog();
+        let catalog = server.catalog_for(&caller);
         let body = parking_lot::Mutex::new(Some(body));
         Ok(Authorized { caller, info, parts, body, deadline, catalog, notes: audit.clone() })
     }
@@ -314,7 +314,7 @@ impl Authorized {
             return false;
         }
         server.authorizer().settle(server).await;
-        self.catalog = server.registry().catalog();
+        self.catalog = server.catalog_for(&self.caller);
         true
     }
 

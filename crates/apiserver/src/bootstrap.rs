@@ -25,6 +25,7 @@ pub(crate) async fn kubernetes_service(server: &ApiServer) -> Result<(), Status>
     let config = server.config();
     let address = config.advertised().to_string();
     let port = config.secure_port;
+    let node_port = config.kubernetes_service_node_port;
     let service = json!({
         "metadata": {"name": NAME, "labels": {"component": "apiserver", "provider": "kubernetes"}},
         "spec": {
@@ -33,7 +34,12 @@ pub(crate) async fn kubernetes_service(server: &ApiServer) -> Result<(), Status>
             "ports": [{"name": "https", "protocol": "TCP", "port": PORT, "targetPort": port}],
         },
     });
-    let service = ensure(server, find("", "services")?, service, &|_| None);
+    let set_type = |service: &Value| with_node_port(service, node_port);
+    let service = set_type(&service).unwrap_or(service);
+    let service = ensure(server, find("", "services")?, service, &set_type);
+    if !config.publishes_endpoints {
+        return service.await;
+    }
     let subset = json!({
         "addresses": [{"ip": address}], "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
     });
@@ -56,6 +62,23 @@ pub(crate) async fn kubernetes_service(server: &ApiServer) -> Result<(), Status>
     };
     let endpoints = ensure(server, find("", "endpoints")?, endpoints, &complete);
     tokio::try_join!(service, endpoints, ensure_slice(server, &address, port)).map(|_| ())
+}
+
+/// The service of type NodePort with this port, or without one of type ClusterIP; `None` if it is so already.
+fn with_node_port(service: &Value, node_port: Option<u16>) -> Option<Value> {
+    let spec = &service["spec"];
+    let current = spec["ports"][0]["nodePort"].as_u64().filter(|_| spec["type"] == "NodePort");
+    if current == node_port.map(u64::from) {
+        return None;
+    }
+    let mut service = service.clone();
+    let port = service.pointer_mut("/spec/ports/0")?.as_object_mut()?;
+    match node_port {
+        Some(node_port) => port.insert("nodePort".to_owned(), json!(node_port)),
+        None => port.remove("nodePort"),
+    };
+    service["spec"]["type"] = json!(if node_port.is_some() { "NodePort" } else { "ClusterIP" });
+    Some(service)
 }
 
 /// A slice has one list of ports, so a member with another port than the first one needs its own slice.

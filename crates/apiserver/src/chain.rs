@@ -91,7 +91,8 @@ pub(crate) async fn handle(server: &ApiServer, origin: &Origin, request: Request
     if head.is_head {
         return without_body(audit.finish(answer, is_long_running(&info)).await);
     }
-    audit.finish(compression::gzip(answer, head.accepts_gzip), is_long_running(&info)).await
+    let compresses = head.accepts_gzip && server.config().feature_gates.is_on("APIResponseCompression");
+    audit.finish(compression::gzip(answer, compresses), is_long_running(&info)).await
 }
 
 /// Catches panics and enforces the deadline around `checked`.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -21,6 +21,21 @@ use crate::{
 };
 
 const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections that may wait to be accepted; the kernel lowers it to `somaxconn`.
+const BACKLOG: u32 = 4096;
+
+/// What `--logging-format` and `-v` ask for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogOptions {
+    pub format: LogFormat,
+    pub level: tracing::Level,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    Json,
+    Text,
+}
 
 #[derive(Debug, thiserror::Error)]
 enum RunError {
@@ -53,13 +68,15 @@ enum RunError {
     Serve(#[from] ServeError),
 }
 
-/// Runs the API server until a signal stops it. `args` do not contain the program's name.
+/// Runs the API server until a signal stops it. `args` do not contain the program's name. The caller has set up the
+/// log, so the flags about it change nothing.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    // Not generic, so that it is compiled with this crate and not with the binary.
-    start_and_run(args.into_iter().collect())
+    main_with_log(args.into_iter().collect(), |_| {})
 }
 
-fn start_and_run(args: Vec<OsString>) -> ExitCode {
+/// Like `main`; `install_log` is called once with what the flags say about the log.
+// Not generic, so that it is compiled with this crate and not with the binary.
+pub fn main_with_log(args: Vec<OsString>, install_log: fn(LogOptions)) -> ExitCode {
     let mut warnings = Vec::new();
     let flags = match Flags::parse_from(args, &mut warnings) {
         Ok(flags) => flags,
@@ -74,6 +91,7 @@ fn start_and_run(args: Vec<OsString>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
     };
+    install_log(flags.log());
     let runtime = match runtime().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("cannot start the runtime: {error}")),
@@ -119,7 +137,8 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
         STORE_CALL_TIMEOUT,
     )?);
     let address = SocketAddr::new(config.bind_address, config.secure_port);
-    let listener = TcpListener::bind(address).await.map_err(|source| RunError::Listen { address, source })?;
+    let listener = listen(address, config.serving.port_sharing)
+        .map_err(|source| RunError::Listen { address, source })?;
     let stop = CancellationToken::new();
     let _signals = supervise::cancel_on_signal(stop.clone()).map_err(RunError::Signals)?;
     let stopped = CancellationToken::new();
@@ -136,6 +155,14 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
     let served = server.serve(listener, tls, stop).await;
     stopped.cancel();
     Ok(served?)
+}
+
+fn listen(address: SocketAddr, shares_port: bool) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(shares_port)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 fn store_tls(config: &Config) -> Result<Option<wire::ClientTls>, RunError> {
@@ -157,4 +184,17 @@ fn store_tls(config: &Config) -> Result<Option<wire::ClientTls>, RunError> {
         return Ok(None);
     }
     Ok(Some(wire::ClientTls { ca_pem, cert_pem, key_pem, ..wire::ClientTls::default() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_is_shared_only_if_that_is_permitted() {
+        for shares in [true, false] {
+            let first = listen("127.0.0.1:0".parse().unwrap(), shares).unwrap();
+            assert_eq!(listen(first.local_addr().unwrap(), shares).is_ok(), shares);
+        }
+    }
 }

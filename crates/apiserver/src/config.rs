@@ -2,11 +2,19 @@
 //!
 //! Not here: the names of the flags (`flags.rs`).
 
+mod audit;
 mod own_address;
+mod serving;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+
+pub use audit::{AuditConfig, AuditRotation, AuditWebhookConfig};
+pub use serving::{NamedKeyPair, ServingConfig};
+
+use crate::{Egress, FeatureGates, RuntimeConfig};
 
 /// With `Config::default()`, only in-process callers are authenticated.
 #[derive(Debug, Clone)]
@@ -26,6 +34,12 @@ pub struct Config {
     pub token_auth_file: Option<PathBuf>,
     /// Signs service account tokens; `None`: no tokens are issued.
     pub service_account_signing_key_file: Option<PathBuf>,
+    /// Path of the socket of an external signer, or `@NAME` for an abstract one; replaces the key files.
+    pub service_account_signing_endpoint: Option<String>,
+    /// A token of a Secret is valid only while the Secret and the account exist.
+    pub service_account_lookup: bool,
+    /// `None`: the keys that this server publishes.
+    pub service_account_jwks_uri: Option<String>,
     /// Further keys whose service account tokens are accepted.
     pub service_account_key_files: Vec<PathBuf>,
     /// Issuers of service account tokens. New tokens have the first one; tokens of all are accepted.
@@ -66,6 +80,9 @@ pub struct Config {
     pub etcd_certfile: Option<PathBuf>,
     pub etcd_keyfile: Option<PathBuf>,
     pub etcd_prefix: String,
+    /// How long the checks `etcd` and `etcd-readiness` wait for the store.
+    pub etcd_health_timeout: Duration,
+    pub etcd_readiness_timeout: Duration,
     /// 0 disables compaction by this server.
     pub etcd_compaction_interval: Duration,
     pub event_ttl_s: i64,
@@ -91,6 +108,33 @@ pub struct Config {
     pub connections_max: usize,
     /// How long /readyz fails before the listener closes.
     pub shutdown_delay: Duration,
+    pub serving: ServingConfig,
+    /// Host, with or without a port, in the URLs that name this server; `None`: the advertised address.
+    pub external_hostname: Option<String>,
+    pub egress: Egress,
+    pub metrics: MetricsConfig,
+    pub runtime_config: RuntimeConfig,
+    pub feature_gates: FeatureGates,
+    /// Admit privileged and hostProcess containers.
+    pub allow_privileged: bool,
+    /// For the tolerations that the plugin DefaultTolerationSeconds adds.
+    pub not_ready_toleration_s: i64,
+    pub unreachable_toleration_s: i64,
+    /// A deletion adds the finalizers of its propagation policy.
+    pub garbage_collection: bool,
+    pub aggregator_rejects_redirects: bool,
+    /// `None`: the Service `kubernetes` is of type ClusterIP.
+    pub kubernetes_service_node_port: Option<u16>,
+    /// Add this server's address to the endpoints of the Service `kubernetes`.
+    pub publishes_endpoints: bool,
+}
+
+/// What `/metrics` leaves out.
+#[derive(Debug, Clone, Default)]
+pub struct MetricsConfig {
+    pub disabled: Vec<String>,
+    /// By metric and label. Other values of such a label are counted together.
+    pub allowed_label_values: BTreeMap<String, BTreeMap<String, Vec<String>>>,
 }
 
 /// Proxies that may authenticate users, and the headers they use.
@@ -104,64 +148,6 @@ pub struct FrontProxyConfig {
     pub uid_headers: Vec<String>,
     pub group_headers: Vec<String>,
     pub extra_header_prefixes: Vec<String>,
-}
-
-/// Settings of the audit log.
-#[derive(Debug, Clone)]
-pub struct AuditConfig {
-    /// `None`: all requests, without bodies.
-    pub policy_file: Option<PathBuf>,
-    /// Also record successful routine requests of the control plane: leases, states of nodes, events and decisions.
-    pub routine: bool,
-    /// `-` means standard output; `None` disables the log.
-    pub log_path: Option<PathBuf>,
-    pub rotation: AuditRotation,
-    /// If the queue is full, drop and count events instead of delaying requests.
-    pub drop_when_full: bool,
-    /// Above this size, the bodies are removed from an event; `None`: no limit.
-    pub log_event_bytes_max: Option<usize>,
-    /// Also send the events to a webhook.
-    pub webhook: Option<AuditWebhookConfig>,
-}
-
-#[derive(Debug, Clone)]
-pub struct AuditWebhookConfig {
-    pub kubeconfig: PathBuf,
-    /// Requests wait until their events are delivered.
-    pub blocks: bool,
-    pub queue_events_max: usize,
-    pub batch_events_max: usize,
-    pub batch_wait_max: Duration,
-    /// Batches per second, and burst size.
-    pub batches_per_s: Option<(f32, u32)>,
-    /// Pause before a failed batch is sent again.
-    pub first_pause: Duration,
-    /// Same as for the log.
-    pub event_bytes_max: Option<usize>,
-}
-
-impl Default for AuditConfig {
-    fn default() -> AuditConfig {
-        AuditConfig {
-            policy_file: None,
-            routine: true,
-            log_path: None,
-            rotation: AuditRotation::default(),
-            drop_when_full: false,
-            log_event_bytes_max: None,
-            webhook: None,
-        }
-    }
-}
-
-/// When a new audit log file is started, and how many old ones are kept. 0: no limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct AuditRotation {
-    pub size_mb_max: u64,
-    pub age_days_max: u32,
-    pub backups_max: usize,
-    /// Compress old files with gzip.
-    pub compress: bool,
 }
 
 /// The authorization modes and their settings.
@@ -275,6 +261,9 @@ impl Default for Config {
             client_ca_file: None,
             token_auth_file: None,
             service_account_signing_key_file: None,
+            service_account_signing_endpoint: None,
+            service_account_lookup: true,
+            service_account_jwks_uri: None,
             service_account_key_files: Vec::new(),
             service_account_issuers: Vec::new(),
             api_audiences: Vec::new(),
@@ -310,6 +299,8 @@ impl Default for Config {
             etcd_certfile: None,
             etcd_keyfile: None,
             etcd_prefix: "/registry".to_string(),
+            etcd_health_timeout: Duration::from_secs(2),
+            etcd_readiness_timeout: Duration::from_secs(2),
             etcd_compaction_interval: Duration::from_secs(300),
             event_ttl_s: 3600,
             service_cluster_ip_range: "10.0.0.0/24".to_string(),
@@ -326,6 +317,19 @@ impl Default for Config {
             http2_max_streams_per_connection: 250,
             connections_max: 20_000,
             shutdown_delay: Duration::ZERO,
+            serving: ServingConfig::default(),
+            external_hostname: None,
+            egress: Egress::default(),
+            metrics: MetricsConfig::default(),
+            runtime_config: RuntimeConfig::default(),
+            feature_gates: FeatureGates::default(),
+            allow_privileged: true,
+            not_ready_toleration_s: 300,
+            unreachable_toleration_s: 300,
+            garbage_collection: true,
+            aggregator_rejects_redirects: true,
+            kubernetes_service_node_port: None,
+            publishes_endpoints: true,
         }
     }
 }
@@ -339,6 +343,17 @@ impl Config {
                 own_address::found().unwrap_or(Ipv4Addr::LOCALHOST).into()
             }
             None => self.bind_address,
+        }
+    }
+
+    /// `host:port` in the URLs that name this server.
+    pub(crate) fn external_address(&self) -> String {
+        let with_port = |address| SocketAddr::new(address, self.secure_port).to_string();
+        match self.external_hostname.as_deref().map(|host| (host, host.parse::<IpAddr>())) {
+            None => with_port(self.advertised()),
+            Some((_, Ok(address))) => with_port(address),
+            Some((host, Err(_))) if host.contains(':') => host.to_owned(),
+            Some((host, Err(_))) => format!("{host}:{}", self.secure_port),
         }
     }
 
@@ -379,6 +394,10 @@ impl Config {
                 value: self.goaway_chance.to_string(),
                 why: "must be between 0 and 0.02".to_string(),
             });
+        }
+        if let Some(uri) = self.service_account_jwks_uri.as_ref().filter(|uri| !uri.starts_with("https://")) {
+            let why = "requires https scheme".to_owned();
+            return Err(ConfigError::Value { flag: "service-account-jwks-uri", value: uri.clone(), why });
         }
         if !self.etcd_prefix.starts_with('/') {
             return Err(ConfigError::Value {

@@ -107,7 +107,7 @@ async fn until_done(
 pub(crate) async fn describe(server: ApiServer) {
     let caller = User::server();
     let mut creates = Vec::new();
-    for Described { group, plural, mut value } in described::all(&server.config().service_cluster_ip_range) {
+    for Described { group, plural, mut value } in described::all(server.config()) {
         let Some(resource) = kinds::find(group, "v1", plural) else { continue };
         if server.registry().cached(resource, meta::of(&value).name()).is_some() {
             continue;
@@ -156,7 +156,7 @@ async fn create_together(server: &ApiServer) -> Result<bool, EnsureError> {
     let policy = policy.filter_map(|PolicyObject { plural, namespace, value, .. }| {
         write("rbac.authorization.k8s.io", plural, namespace, value)
     });
-    let described = described::all(&server.config().service_cluster_ip_range).into_iter();
+    let described = described::all(server.config()).into_iter();
     let described =
         described.filter_map(|Described { group, plural, value }| write(group, plural, "", value));
     let others = policy.chain(described).collect();

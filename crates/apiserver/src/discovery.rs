@@ -165,9 +165,8 @@ pub(crate) fn answer(
     }
     let document = match (core, rest) {
         (true, []) => {
-            let config = server.config();
-            let address = std::net::SocketAddr::new(config.advertised(), config.secure_port);
-            return Ok(response::json(StatusCode::OK, &documents::versions(catalog, &address.to_string())));
+            let address = server.config().external_address();
+            return Ok(response::json(StatusCode::OK, &documents::versions(catalog, &address)));
         }
         (false, []) => documents.get(catalog, Key::Groups, || text(&documents::groups(catalog))),
         (true, [version]) if is_served(catalog, "", version) => {

@@ -1,27 +1,42 @@
-//! kube-apiserver's command line: supported flags, and known flags without effect.
+//! kube-apiserver's command line. `Flags` is the one table from which come the parser, `--help` and
+//! docs/apiserver-flags.md.
 //!
-//! Invariants: no flag is silently ignored. A flag of kube-apiserver that has no effect here causes a warning. Unknown
-//! flags are errors, and so are unsupported ones whose omission would weaken security. Go's single dash is accepted.
-//! Not here: reading the files that flags name.
+//! Invariants: no value is silently ignored: one that is not honoured causes a warning that says what happens instead.
+//! Only what kube-apiserver refuses too is an error. The last value of a flag counts; lists add up.
+//! Not here: reading keys and certificates.
 
+mod api;
 mod audit;
 mod authorization;
+mod command_line;
 mod identity;
+mod inert;
+mod monitoring;
+#[cfg(test)]
+mod page;
+mod serving;
+#[cfg(test)]
+mod tests;
 mod tokens;
-mod upstream;
 
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 
+use crate::command::LogOptions;
 use crate::config::{AuthorizationMode, Config, ConfigError};
+use crate::egress::Egress;
+
+static VERSION: LazyLock<String> = LazyLock::new(apimachinery::version::git_version);
 
 /// The Kubernetes API server on an etcd v3 store.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "Kubernetes", bin_name = "kube-apiserver", version = apimachinery::version::git_version(), disable_version_flag = false, term_width = 110)]
+#[command(name = "Kubernetes", bin_name = "kube-apiserver", version = VERSION.as_str(), term_width = 110)]
+#[command(args_override_self = true)]
 pub struct Flags {
     /// Address to listen on; unspecified means all interfaces
     #[arg(long, default_value = "0.0.0.0")]
@@ -57,6 +72,15 @@ pub struct Flags {
     /// Private key that signs tokens of service accounts, in PEM
     #[arg(long)]
     service_account_signing_key_file: Option<PathBuf>,
+    /// Unix socket of a program that signs tokens of service accounts, instead of the key files
+    #[arg(long, conflicts_with_all = ["service_account_signing_key_file", "service_account_key_file"])]
+    service_account_signing_endpoint: Option<String>,
+    /// Accept a token of a Secret only while the Secret and its account exist
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true")]
+    service_account_lookup: GoBool,
+    /// URL of the public keys in /.well-known/openid-configuration [default: that of this server]
+    #[arg(long)]
+    service_account_jwks_uri: Option<String>,
     /// Keys whose tokens of service accounts are accepted, in PEM; may be repeated
     #[arg(long, value_delimiter = ',')]
     service_account_key_file: Vec<PathBuf>,
@@ -71,7 +95,7 @@ pub struct Flags {
     service_account_extend_token_expiration: GoBool,
     #[command(flatten)]
     identity: identity::IdentityFlags,
-    /// Serve requests without credentials as system:anonymous
+    /// Serve requests without credentials as system:anonymous. The authorization mode AlwaysAllow turns this off
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true")]
     anonymous_auth: GoBool,
     #[command(flatten)]
@@ -120,18 +144,20 @@ pub struct Flags {
     /// Prefix of all keys in the store
     #[arg(long, default_value = "/registry")]
     etcd_prefix: String,
+    /// How long the health check etcd waits for the store
+    #[arg(long, default_value = "2s", value_parser = go_duration)]
+    etcd_healthcheck_timeout: Duration,
+    /// How long the check etcd-readiness of /readyz waits for the store
+    #[arg(long, default_value = "2s", value_parser = go_duration)]
+    etcd_readycheck_timeout: Duration,
     /// How often the store's history is compacted; 0 never
     #[arg(long, default_value = "5m0s", value_parser = go_duration)]
     etcd_compaction_interval: Duration,
     /// How long events are kept
     #[arg(long, default_value = "1h0m0s", value_parser = go_duration)]
     event_ttl: Duration,
-    /// CIDR of the addresses given to services
-    #[arg(long, default_value = "10.0.0.0/24")]
-    service_cluster_ip_range: String,
-    /// Ports given to services of type NodePort
-    #[arg(long, default_value = "30000-32767")]
-    service_node_port_range: String,
+    #[command(flatten)]
+    api: api::ApiFlags,
     /// Admission plugins to use besides the default ones
     #[arg(long, visible_alias = "admission-control", value_delimiter = ',')]
     enable_admission_plugins: Vec<String>,
@@ -162,55 +188,36 @@ pub struct Flags {
     /// How long /readyz fails before the server stops listening
     #[arg(long, default_value = "0s", value_parser = go_duration)]
     shutdown_delay_duration: Duration,
+    #[command(flatten)]
+    serving: serving::ServingFlags,
+    /// EgressSelectorConfiguration: proxies through which the cluster and the control plane are reached. The store is
+    /// always reached directly
+    #[arg(long)]
+    egress_selector_config_file: Option<PathBuf>,
+    #[command(flatten)]
+    monitoring: monitoring::MonitoringFlags,
+    #[command(flatten)]
+    inert: inert::InertFlags,
 }
 
 impl Flags {
     /// Parses a command line without the program's name. `--help` and `--version` are returned as clap's `Usage`
-    /// errors. `warnings` gets one line per flag without effect.
+    /// errors. `warnings` gets one line for each value of a flag without effect.
     pub fn parse_from(
         arguments: impl IntoIterator<Item = OsString>,
         warnings: &mut Vec<String>,
     ) -> Result<Flags, clap::Error> {
         let mut command = Flags::command();
-        let known: Vec<String> = command
-            .get_arguments()
-            .flat_map(|argument| argument.get_long_and_visible_aliases().unwrap_or_default())
-            .map(str::to_string)
-            .collect();
-        let name = OsString::from("kube-apiserver");
-        let mut kept = vec![name];
-        let mut arguments = arguments.into_iter().peekable();
-        while let Some(argument) = arguments.next() {
-            let Some((flag, value)) = argument.to_str().and_then(split_flag) else {
-                kept.push(argument);
-                continue;
-            };
-            if known.contains(&flag) || matches!(flag.as_str(), "help" | "version" | "h") {
-                let dashes = if flag == "h" { "-" } else { "--" };
-                let value = value.map(|value| format!("={value}")).unwrap_or_default();
-                kept.push(OsString::from(format!("{dashes}{flag}{value}")));
-                continue;
-            }
-            match upstream::find(&flag) {
-                Some(upstream::Effect::Refused(why)) => {
-                    return Err(
-                        command.error(clap::error::ErrorKind::ArgumentConflict, format!("--{flag}: {why}"))
-                    );
-                }
-                Some(upstream::Effect::Switch) => {}
-                Some(upstream::Effect::Value) if value.is_none() => {
-                    arguments.next();
-                }
-                Some(upstream::Effect::Value) => {}
-                None => {
-                    let text = format!("unknown flag: --{flag}");
-                    return Err(command.error(clap::error::ErrorKind::UnknownArgument, text));
-                }
-            }
-            warnings.push(format!("flag --{flag} has no effect on this server"));
-        }
-        let matches = command.try_get_matches_from_mut(kept)?;
-        Flags::from_arg_matches(&matches)
+        command.build();
+        let words = command_line::normalize(&command, arguments)?;
+        let flags = Flags::from_arg_matches(&command.try_get_matches_from_mut(words)?)?;
+        warnings.extend_from_slice(&flags.inert.0);
+        Ok(flags)
+    }
+
+    /// How the program should write its log.
+    pub fn log(&self) -> LogOptions {
+        self.monitoring.log()
     }
 
     /// Validates the values and converts them to a configuration.
@@ -228,9 +235,14 @@ impl Flags {
             oidc: self.tokens.oidc()?,
             token_webhook: self.tokens.webhook(),
             authentication_file: self.tokens.authentication_config,
-            tls13_only: tls13_only(&self.tls_min_version)?,
-            audit: self.audit.into_config()?,
-            service_node_port_range: port_range(&self.service_node_port_range)?,
+            tls13_only: tls13_only(&self.tls_min_version, warnings)?,
+            serving: self.serving.into_config(warnings)?,
+            audit: self.audit.into_config(warnings)?,
+            metrics: self.monitoring.into_metrics()?,
+            egress: match &self.egress_selector_config_file {
+                Some(path) => Egress::read(path, warnings)?,
+                None => Egress::default(),
+            },
             http2_max_streams_per_connection: match self.http2_max_streams_per_connection {
                 0 => Config::default().http2_max_streams_per_connection,
                 streams => streams,
@@ -245,6 +257,9 @@ impl Flags {
             client_ca_file: self.client_ca_file,
             token_auth_file: self.token_auth_file,
             service_account_signing_key_file: self.service_account_signing_key_file,
+            service_account_signing_endpoint: self.service_account_signing_endpoint,
+            service_account_lookup: self.service_account_lookup.0,
+            service_account_jwks_uri: self.service_account_jwks_uri,
             service_account_key_files: self.service_account_key_file,
             service_account_issuers: self.service_account_issuer,
             api_audiences: self.api_audiences,
@@ -267,9 +282,10 @@ impl Flags {
             etcd_certfile: self.etcd_certfile,
             etcd_keyfile: self.etcd_keyfile,
             etcd_prefix: self.etcd_prefix,
+            etcd_health_timeout: self.etcd_healthcheck_timeout,
+            etcd_readiness_timeout: self.etcd_readycheck_timeout,
             etcd_compaction_interval: self.etcd_compaction_interval,
             event_ttl_s: i64::try_from(self.event_ttl.as_secs()).unwrap_or(i64::MAX),
-            service_cluster_ip_range: self.service_cluster_ip_range,
             enable_admission_plugins: self.enable_admission_plugins,
             disable_admission_plugins: self.disable_admission_plugins,
             priority_and_fairness: self.identity.enable_priority_and_fairness.0,
@@ -279,8 +295,9 @@ impl Flags {
             request_timeout: self.request_timeout,
             goaway_chance: self.goaway_chance,
             shutdown_delay: self.shutdown_delay_duration,
-            connections_max: Config::default().connections_max,
+            ..Config::default()
         };
+        let config = self.api.apply(config, warnings)?;
         config.validate()?;
         Ok(config)
     }
@@ -310,16 +327,8 @@ impl std::str::FromStr for GoBool {
     }
 }
 
-/// `--name=value`, `--name` or the same with one dash.
-fn split_flag(argument: &str) -> Option<(String, Option<String>)> {
-    let name = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
-    if name.is_empty() || name.starts_with('-') || !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
-        return None;
-    }
-    match name.split_once('=') {
-        Some((name, value)) => Some((name.replace('_', "-"), Some(value.to_string()))),
-        None => Some((name.replace('_', "-"), None)),
-    }
+fn invalid(flag: &'static str, value: &str, why: impl std::fmt::Display) -> ConfigError {
+    ConfigError::Value { flag, value: value.to_owned(), why: why.to_string() }
 }
 
 /// Go's `time.ParseDuration` for durations that are not negative: `1h0m0s`, `1.5s`, `100ms`, `0`.
@@ -353,101 +362,15 @@ pub(crate) fn go_duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(total_s).map_err(|_| invalid())
 }
 
-fn tls13_only(version: &str) -> Result<bool, ConfigError> {
+fn tls13_only(version: &str, warnings: &mut Vec<String>) -> Result<bool, ConfigError> {
     match version {
+        "VersionTLS10" | "VersionTLS11" => {
+            warnings
+                .push(format!("--tls-min-version={version} is not honoured: the oldest version is TLS 1.2"));
+            Ok(false)
+        }
         "VersionTLS12" => Ok(false),
         "VersionTLS13" => Ok(true),
-        _ => Err(ConfigError::Value {
-            flag: "tls-min-version",
-            value: version.to_string(),
-            why: "must be VersionTLS12 or VersionTLS13".to_string(),
-        }),
-    }
-}
-
-/// `30000-32767`
-fn port_range(text: &str) -> Result<(u16, u16), ConfigError> {
-    let bounds = text.split_once('-').and_then(|(low, high)| Some((low.parse().ok()?, high.parse().ok()?)));
-    match bounds {
-        Some((low, high)) if low <= high && low > 0 => Ok((low, high)),
-        _ => Err(ConfigError::Value {
-            flag: "service-node-port-range",
-            value: text.to_string(),
-            why: "must be LOW-HIGH".to_string(),
-        }),
-    }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-
-    pub(super) fn parse(line: &str) -> Result<(Config, Vec<String>), String> {
-        let mut warnings = Vec::new();
-        let arguments = line.split_whitespace().map(OsString::from);
-        let flags = Flags::parse_from(arguments, &mut warnings).map_err(|error| error.to_string())?;
-        let config = flags.into_config(&mut warnings).map_err(|error| error.to_string())?;
-        Ok((config, warnings))
-    }
-
-    #[test]
-    fn envtest_starts_us_with_its_flags() {
-        let (config, warnings) = parse(
-            "--etcd-servers=http://127.0.0.1:2379 --cert-dir=/c --bind-address=127.0.0.1 --secure-port=4443 \
-             --client-ca-file=/c/ca.crt --service-account-issuer=https://x/ --service-account-key-file=/c/sa.key \
-             --service-account-signing-key-file=/c/sa.key --service-cluster-ip-range=10.0.0.0/24 \
-             --authorization-mode=RBAC --allow-privileged=true --disable-admission-plugins=ServiceAccount",
-        )
-        .unwrap();
-        assert_eq!(config.secure_port, 4443);
-        assert_eq!(config.tls_cert_file, Some(PathBuf::from("/c/apiserver.crt")));
-        assert_eq!(config.disable_admission_plugins, ["ServiceAccount"]);
-        assert_eq!(config.authorization.modes, [AuthorizationMode::Rbac]);
-        assert_eq!(config.service_account_issuers, ["https://x/"]);
-        assert!(warnings.iter().any(|line| line.contains("--allow-privileged")), "{warnings:?}");
-    }
-
-    #[test]
-    fn one_dash_is_as_good_as_two() {
-        let (config, _) = parse("-secure-port=1 -anonymous-auth=false -authorization-mode RBAC").unwrap();
-        assert_eq!((config.secure_port, config.anonymous_auth), (1, false));
-    }
-
-    #[test]
-    fn an_upstream_flag_without_effect_warns_and_takes_its_value_along() {
-        let (config, warnings) = parse("--feature-gates A=true --profiling --secure-port 7 --v 2").unwrap();
-        assert_eq!(config.secure_port, 7);
-        for flag in ["--feature-gates", "--profiling", "--v"] {
-            assert!(warnings.iter().any(|line| line.contains(flag)), "{flag}");
-        }
-    }
-
-    #[test]
-    fn nonsense_is_an_error_that_names_it() {
-        for (line, expected) in [
-            ("--nonsense=1", "unknown flag: --nonsense"),
-            ("--secure-port=x", "secure-port"),
-            ("--authorization-mode=XBAC", "authorization-mode"),
-            ("--request-timeout=1parsec", "invalid duration"),
-            ("--tls-cert-file=/a", "must be given together"),
-            ("--tls-min-version=VersionTLS10", "tls-min-version"),
-            ("--audit-log-mode=never", "audit-log-mode"),
-            ("--basic-auth-file=/p", "removed in Kubernetes 1.19"),
-            ("positional", "positional"),
-        ] {
-            let error = parse(line).unwrap_err();
-            assert!(error.contains(expected), "{line}: {error}");
-        }
-    }
-
-    #[test]
-    fn durations_are_read_as_go_reads_them() {
-        for (text, ms) in [("0", 0), ("1m0s", 60_000), ("1h2m3s", 3_723_000), ("1.5s", 1500), ("250ms", 250)]
-        {
-            assert_eq!(go_duration(text), Ok(Duration::from_millis(ms)), "{text}");
-        }
-        for text in ["", "5", "s", "1x", "-1s", "1s2", "..s"] {
-            assert!(go_duration(text).is_err(), "{text}");
-        }
+        _ => Err(invalid("tls-min-version", version, "must be VersionTLS12 or VersionTLS13")),
     }
 }

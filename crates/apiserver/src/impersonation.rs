@@ -122,6 +122,9 @@ async fn choose(
 ) -> Result<Mode, Status> {
     let mut refusal = None;
     for mode in Mode::all_for(caller, wanted) {
+        if mode != Mode::Legacy && !server.config().feature_gates.is_on("ConstrainedImpersonation") {
+            continue;
+        }
         match check(server, caller, info, wanted, mode).await {
             Ok(()) => return Ok(mode),
             Err(status) => {

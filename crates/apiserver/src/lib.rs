@@ -14,12 +14,15 @@ pub mod command;
 mod compression;
 mod config;
 mod cors;
+mod egress;
 mod fairness;
+mod feature_gates;
 mod flags;
 mod fresh;
 mod impersonation;
 mod request_info;
 mod response;
+mod runtime_config;
 mod self_signed;
 mod server;
 mod starting;
@@ -39,6 +42,7 @@ mod version;
 mod admission;
 mod aggregation;
 mod bootstrap;
+mod cluster_policy;
 mod compaction;
 mod conversion;
 mod definitions;
@@ -76,9 +80,13 @@ use tokio_util::sync::CancellationToken;
 
 pub use config::{
     AuditConfig, AuditRotation, AuditWebhookConfig, AuthorizationConfig, AuthorizationMode, Config,
-    ConfigError, FrontProxyConfig, OidcConfig, TokenWebhookConfig, WebhookAuthorizationConfig,
+    ConfigError, FrontProxyConfig, MetricsConfig, NamedKeyPair, OidcConfig, ServingConfig,
+    TokenWebhookConfig, WebhookAuthorizationConfig,
 };
+pub use egress::Egress;
+pub use feature_gates::FeatureGates;
 pub use flags::Flags;
+pub use runtime_config::RuntimeConfig;
 pub use self_signed::SelfSignedError;
 pub use server::ServeError;
 pub use starting::while_starting;
@@ -106,6 +114,7 @@ struct Inner {
     health: health::Health,
     discovery: discovery::Documents,
     openapi: openapi::Documents,
+    served: runtime_config::ServedCatalog,
     registry: registry::Registry,
     aggregation: aggregation::Aggregation,
     proxies: proxy::Proxies,
@@ -157,6 +166,7 @@ async fn start_unboxed(
     let tasks = Tasks::new("API server");
     let metrics = metrics::Metrics::new();
     let authenticator = authn::Authenticator::new(&config)?;
+    authenticator.service_accounts().connect(&config).await?;
     let audit = audit::Audit::open(&config, metrics.clone(), &tasks)?;
     let authorizer = authz::Authorizer::new(&config)?;
     let mut readers = authorizer.readers();
@@ -172,6 +182,7 @@ async fn start_unboxed(
         health: health::Health::default(),
         discovery: discovery::Documents::default(),
         openapi: openapi::Documents::default(),
+        served: runtime_config::ServedCatalog::default(),
         authenticator,
         authorizer,
         audit,

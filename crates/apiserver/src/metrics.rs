@@ -5,6 +5,7 @@
 //! Not here: the store's metrics.
 
 mod process;
+mod restrict;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use http::request::Parts;
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
 };
+
+pub(crate) use restrict::restrict;
 
 use crate::RequestInfo;
 use crate::request_info::query_value;

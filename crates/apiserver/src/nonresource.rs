@@ -30,7 +30,7 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
     if info.is_resource {
         return match request.resource().cloned() {
             Some(resource) => reviews::dispatch(server, &resource, request).await,
-            None if Catalog::builtin().group(&info.api_group).is_some() => Err(Status::no_such_resource()),
+            None if is_built_in(request.catalog(), &info.api_group) => Err(Status::no_such_resource()),
             None => Ok(response::page_not_found()),
         };
     }
@@ -49,6 +49,7 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
         }
         [".well-known", "openid-configuration"] => issuer(server),
         ["openid", "v1", "jwks"] => {
+            server.authenticator().service_accounts().refresh_keys(None).await;
             let keys = server.authenticator().service_accounts().jwks();
             let media_type = HeaderValue::from_static("application/jwk-set+json");
             Ok(response::bytes(StatusCode::OK, media_type, keys.to_string()))
@@ -57,6 +58,11 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
         ["openapi", rest @ ..] => openapi::answer(server, &request, rest).await,
         _ => Ok(response::page_not_found()),
     }
+}
+
+/// Whether a built-in group of this name is served.
+fn is_built_in(served: &Catalog, group: &str) -> bool {
+    Catalog::builtin().group(group).is_some() && served.group(group).is_some()
 }
 
 /// The paths listed by `/`.
@@ -78,13 +84,13 @@ fn issuer(server: &ApiServer) -> Result<Response<Body>, Status> {
         return Ok(response::page_not_found());
     };
     let config = server.config();
-    let address = std::net::SocketAddr::new(config.advertised(), config.secure_port);
+    let own_uri = || format!("https://{}/openid/v1/jwks", config.external_address());
     let keys = server.authenticator().service_accounts().jwks();
     let algorithms: Vec<&serde_json::Value> =
         keys["keys"].as_array().into_iter().flatten().map(|key| &key["alg"]).collect();
     let document = json!({
         "issuer": issuer,
-        "jwks_uri": format!("https://{address}/openid/v1/jwks"),
+        "jwks_uri": config.service_account_jwks_uri.clone().unwrap_or_else(own_uri),
         "response_types_supported": ["id_token"],
         "subject_types_supported": ["public"],
         "id_token_signing_alg_values_supported": algorithms,
@@ -94,6 +100,7 @@ fn issuer(server: &ApiServer) -> Result<Response<Body>, Status> {
 
 fn metrics(server: &ApiServer) -> Response<Body> {
     let (text, content_type) = server.metrics().render();
+    let text = crate::metrics::restrict(text, &server.config().metrics);
     let content_type =
         HeaderValue::try_from(content_type).unwrap_or(HeaderValue::from_static("text/plain; version=0.0.4"));
     response::bytes(StatusCode::OK, content_type, text)

@@ -187,7 +187,12 @@ fn root(catalog: &Catalog) -> Value {
 fn hash_of(catalog: &Catalog, group: &str, version: &str) -> String {
     let mut hash = env!("OPENAPI_SOURCES").to_owned();
     let customs = catalog.served(group, version).filter_map(|resource| resource.custom.as_ref());
-    let definitions: String = customs.map(|custom| custom.identity() + "\n").collect();
+    let mut definitions: String = customs.map(|custom| custom.identity() + "\n").collect();
+    // Clients keep a document by its hash, also over a restart of the server with another `--runtime-config`.
+    let off = Catalog::builtin()
+        .served(group, version)
+        .filter(|row| catalog.find(group, version, &row.plural).is_none());
+    definitions.extend(off.map(|row| format!("-{}\n", row.plural)));
     if !definitions.is_empty() {
         let digest = Sha256::digest(definitions.as_bytes());
         hash.push('-');

@@ -211,6 +211,16 @@ impl ListOptions {
 }
 
 impl WatchOptions {
+    /// For a server without the gate WatchList.
+    pub(crate) fn refuse_initial_events(query: &str) -> Result<(), Status> {
+        if Raw::parse(query)?.initial_events.is_none() {
+            return Ok(());
+        }
+        let why = "sendInitialEvents is forbidden for watch unless the WatchList feature gate is enabled";
+        let error = FieldError::forbidden(&Path::new("sendInitialEvents"), why);
+        Err(Status::invalid(GroupKind::new("meta.k8s.io", "ListOptions"), "", &[error]))
+    }
+
     pub(crate) fn parse(query: &str) -> Result<WatchOptions, Status> {
         let raw = Raw::parse(query)?;
         let mut errors = Vec::new();

@@ -11,9 +11,11 @@ pub(crate) mod location;
 pub(crate) mod pods;
 pub(crate) mod services;
 mod spdy;
+mod throttle;
 mod websocket;
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use apimachinery::status::Status;
@@ -30,6 +32,7 @@ use tracing::debug;
 
 use crate::{Authorized, Body, Config, response};
 use kubelet::Kubelets;
+use throttle::Throttled;
 use websocket::Session;
 
 /// Limit of upgraded connections.
@@ -63,6 +66,7 @@ pub(crate) struct Proxies {
     /// Limits upgraded connections.
     places: Arc<Semaphore>,
     sessions: Tasks,
+    bytes_per_s_max: Option<NonZeroU64>,
 }
 
 impl Proxies {
@@ -70,7 +74,9 @@ impl Proxies {
         let url = "https://pod".to_owned();
         Ok(Proxies {
             kubelets: Kubelets::new(config)?,
-            pods: Endpoint::new(Options { url, trust: Trust::Anyone, ..Options::default() })?,
+            pods: Endpoint::new(Options { url, trust: Trust::Anyone, ..Options::default() })?
+                .through(config.egress.cluster.as_ref()),
+            bytes_per_s_max: config.serving.upgraded_bytes_per_s_max,
             places: Arc::new(Semaphore::new(UPGRADED_MAX)),
             sessions: Tasks::new("proxies"),
         })
@@ -167,7 +173,9 @@ impl Passage {
         let answer = endpoint.send(request).await.map_err(Failure::Server)?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             return match client.zip(place) {
-                Some((client, place)) => Ok(switch(&proxies.sessions, answer, client, place, session)),
+                Some((client, place)) => {
+                    Ok(switch(&proxies.sessions, answer, client, place, session, proxies.bytes_per_s_max))
+                }
                 None => Err(Failure::Refused(Status::internal("this connection cannot be upgraded"))),
             };
         }
@@ -195,6 +203,7 @@ fn switch(
     client: OnUpgrade,
     place: OwnedSemaphorePermit,
     session: Option<Session>,
+    bytes_per_s_max: Option<NonZeroU64>,
 ) -> Response<Body> {
     let switched = session.as_ref().map_or_else(
         || {
@@ -211,7 +220,8 @@ fn switch(
             tokio::try_join!(client.map_err(outbound::BoxError::from), outbound::upgraded(&mut answer));
         let ended = match both {
             Ok((client, server)) => {
-                let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
+                let (mut client, mut server) =
+                    (TokioIo::new(client), Throttled::new(TokioIo::new(server), bytes_per_s_max));
                 match session {
                     Some(session) => session.run(client, server).await,
                     None => tokio::io::copy_bidirectional(&mut client, &mut server)

@@ -166,7 +166,8 @@ impl Registry {
         }
         Ok(Registry {
             store_revision: StoreRevision::start(storage.clone(), tasks, shutdown),
-            webhooks: Webhooks::new(services::resolver(cache.clone())),
+            webhooks: Webhooks::new(services::resolver(cache.clone()))
+                .through(config.egress.cluster.clone(), config.egress.control_plane.clone()),
             storage,
             cache,
             feed,

@@ -1,8 +1,8 @@
 //! The listener: TCP, TLS, HTTP/2 and HTTP/1.1, with timeouts and limits for slow or silent clients.
 //!
 //! Invariants: at most `connections_max` connections. A handshake must be complete in 10 s, the head of an HTTP/1
-//! request in 32 s. Idle HTTP/2 connections are pinged. At shutdown the listener closes first, then every connection
-//! finishes its current requests, for at most `DRAIN_S_MAX`.
+//! request in 32 s. Idle HTTP/2 connections are pinged. At shutdown every connection finishes its current requests, for
+//! at most `DRAIN_S_MAX`; the listener closes first, unless it is to answer with 429 meanwhile.
 //! Not here: processing requests (`chain.rs`).
 
 mod gathered;
@@ -16,7 +16,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::header::STRICT_TRANSPORT_SECURITY;
+use http::{Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -31,7 +32,7 @@ use tower::util::BoxCloneSyncService;
 use tracing::{debug, info, warn};
 
 use crate::chain::{self, Origin};
-use crate::{ApiServer, Body, BoxError, User};
+use crate::{ApiServer, Body, BoxError, User, response};
 
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the head of an HTTP/1 request, from the end of the previous response. Source: kube-apiserver
@@ -54,6 +55,8 @@ pub enum ServeError {
     /// The server would answer from caches that no longer follow the store.
     #[error(transparent)]
     Task(#[from] supervise::Failure),
+    #[error(transparent)]
+    Tls(#[from] crate::TlsError),
 }
 
 impl ApiServer {
@@ -76,7 +79,8 @@ impl ApiServer {
     ) -> Result<(), ServeError> {
         let address = listener.local_addr().map_err(ServeError::Listener)?;
         info!(%address, "serving HTTPS");
-        let acceptor = TlsAcceptor::from(tls);
+        let serving = &self.config().serving;
+        let at_addresses = crate::tls::for_addresses(&serving.named_key_pairs, &tls)?;
         let places = Arc::new(Semaphore::new(self.config().connections_max));
         let connections = self.tasks().group();
         let drain = self.drain_signal(shutdown);
@@ -90,7 +94,9 @@ impl ApiServer {
                 accepted = accept(&listener, &places) => accepted,
             };
             let Some((stream, peer, place)) = accepted else { continue };
-            let (server, acceptor, drain, cut) = (self.clone(), acceptor.clone(), drain.clone(), cut.clone());
+            let own = stream.local_addr().ok().and_then(|local| at_addresses.get(&local.ip().to_canonical()));
+            let acceptor = TlsAcceptor::from(own.unwrap_or(&tls).clone());
+            let (server, drain, cut) = (self.clone(), drain.clone(), cut.clone());
             connections.spawn_isolated("connection", async move {
                 tokio::select! {
                     () = server.connection(stream, peer, acceptor, drain) => {}
@@ -99,8 +105,12 @@ impl ApiServer {
                 drop(place);
             });
         }
-        drop(listener);
-        if tokio::time::timeout(Duration::from_secs(DRAIN_S_MAX), connections.wait()).await.is_err() {
+        let drained = tokio::time::timeout(Duration::from_secs(DRAIN_S_MAX), connections.wait());
+        let drained = match Some(listener).filter(|_| serving.retry_after_at_shutdown) {
+            Some(listener) => crate::starting::while_stopping(&listener, &tls, drained).await,
+            None => drained.await,
+        };
+        if drained.is_err() {
             warn!(%address, "connections were still open after {DRAIN_S_MAX} s and are dropped");
         }
         if tokio::time::timeout(Duration::from_secs(1), self.audit().flush()).await.is_err() {
@@ -172,7 +182,16 @@ impl ApiServer {
                 let mut request = request.map(|body| body.map_err(BoxError::from).boxed_unsync());
                 // For servers to which the request is forwarded.
                 request.extensions_mut().insert(peer);
-                Ok::<_, Infallible>(chain::handle(&server, &origin, request).await)
+                let serving = &server.config().serving;
+                // A client can begin HTTP/2 although the handshake has not offered it.
+                let mut answer = match serving.http1_only && request.version() == Version::HTTP_2 {
+                    true => response::text(StatusCode::HTTP_VERSION_NOT_SUPPORTED, "HTTP/2 is disabled\n"),
+                    false => chain::handle(&server, &origin, request).await,
+                };
+                if let Some(directives) = &serving.strict_transport_security {
+                    answer.headers_mut().insert(STRICT_TRANSPORT_SECURITY, directives.clone());
+                }
+                Ok::<_, Infallible>(answer)
             }
         });
         let builder = self.http();

@@ -5,6 +5,8 @@
 //! as in kube-apiserver. A renewed key pair is loaded without a restart.
 //! Not here: reading the connection (`server.rs`).
 
+mod server_names;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -14,13 +16,14 @@ use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tracing::{info, warn};
 
 use crate::Config;
+use server_names::ByServerName;
+pub(crate) use server_names::for_addresses;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -64,16 +67,19 @@ pub fn server_config(config: &Config) -> Result<Arc<ServerConfig>, TlsError> {
     for path in config.client_ca_file.iter().chain(&config.front_proxy.client_ca_file) {
         hints.extend(authorities(path)?.1.subjects());
     }
-    let provider = Arc::new(certificates::provider());
-    let files =
-        KeyPairFiles { certificate: certificate.clone(), key: key.clone(), provider: provider.clone() };
+    let serving = &config.serving;
+    let mut provider = certificates::provider_with_suites(&serving.cipher_suites);
+    provider.kx_groups.retain(|group| serving.curves.is_empty() || serving.curves.contains(&group.name()));
+    let provider = Arc::new(provider);
+    let default = FreshKeyPair::open(certificate, key, &provider)?;
     let versions: &[&rustls::SupportedProtocolVersion] =
         if config.tls13_only { &[&rustls::version::TLS13] } else { rustls::ALL_VERSIONS };
     let mut tls = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(Arc::new(AskForCertificate::new(&provider, hints)))
-        .with_cert_resolver(Arc::new(FreshKeyPair::read(files, RELOAD_INTERVAL)?));
+        .with_cert_resolver(Arc::new(ByServerName::new(default, &serving.named_key_pairs, &provider)?));
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    tls.alpn_protocols.retain(|protocol| !serving.http1_only || protocol != b"h2");
     Ok(Arc::new(tls))
 }
 
@@ -129,6 +135,16 @@ struct Current {
 }
 
 impl FreshKeyPair {
+    fn open(
+        certificate: &Path,
+        key: &Path,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<FreshKeyPair, TlsError> {
+        let files =
+            KeyPairFiles { certificate: certificate.into(), key: key.into(), provider: provider.clone() };
+        FreshKeyPair::read(files, RELOAD_INTERVAL)
+    }
+
     fn read(files: KeyPairFiles, interval: Duration) -> Result<FreshKeyPair, TlsError> {
         let modified = files.modified();
         let current = Current { pair: files.read()?, modified, looked: Instant::now() };
@@ -155,12 +171,6 @@ impl FreshKeyPair {
             Err(error) => warn!(%error, "the changed key pair cannot be used, the old one stays"),
         }
         current.pair.clone()
-    }
-}
-
-impl ResolvesServerCert for FreshKeyPair {
-    fn resolve(&self, _client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.get())
     }
 }
 

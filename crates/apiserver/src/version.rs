@@ -41,7 +41,10 @@ mod tests {
         let text = info["gitVersion"].as_str().unwrap();
         let (release, build) = text.strip_prefix('v').unwrap().split_once('+').unwrap();
         assert_eq!(release, "1.36.0");
-        assert_eq!((info["minor"].as_str(), info["minCompatibilityMinor"].as_str()), (Some("36"), Some("35")));
+        assert_eq!(
+            (info["minor"].as_str(), info["minCompatibilityMinor"].as_str()),
+            (Some("36"), Some("35"))
+        );
         assert!(build.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)));
     }
 }

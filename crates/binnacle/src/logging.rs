@@ -43,6 +43,15 @@ pub(crate) fn install_for_store(options: LogOptions) {
     install_to(format, options.level, options.outputs);
 }
 
+/// Installs the log output that the API server's flags configure.
+pub(crate) fn install_for_apiserver(options: apiserver::command::LogOptions) {
+    let format = match options.format {
+        apiserver::command::LogFormat::Json => Format::Json,
+        apiserver::command::LogFormat::Text => Format::Text,
+    };
+    install(format, options.level);
+}
+
 /// Log levels of libraries. `raft_inner` is off because it logs each message that arrives after Raft has stopped,
 /// also in a normal shutdown. The store itself reports when Raft fails.
 const LIBRARIES: &str = "openraft=error,openraft::raft::raft_inner=off,h2=error,rustls=error";

@@ -82,8 +82,7 @@ fn main() -> ExitCode {
         }
         Command::Store(forwarded) => store::command::main(forwarded.arguments, logging::install_for_store),
         Command::Apiserver(forwarded) => {
-            logging::install(Format::Json, Level::INFO);
-            apiserver::command::main(forwarded.arguments)
+            apiserver::command::main_with_log(forwarded.arguments, logging::install_for_apiserver)
         }
         Command::Scheduler(forwarded) => {
             logging::install(Format::Json, Level::INFO);

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryFutureExt};
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::{Resolver, Service};
+use crate::{Proxy, Resolver, Service};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an address is tried alone. Source: RFC 8305, section 8.
@@ -37,6 +37,7 @@ pub(crate) struct Connector {
     pub(crate) server_name: Option<ServerName<'static>>,
     /// The Service to connect to instead of the URL's host.
     pub(crate) service: Option<(Service, Resolver)>,
+    pub(crate) proxy: Option<Proxy>,
 }
 
 /// Why no connection was opened. Nothing was sent.
@@ -44,13 +45,13 @@ pub(crate) struct Connector {
 #[error("{0}")]
 pub(crate) struct NotConnected(pub(crate) String);
 
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 pub(crate) struct Stream(TokioIo<Box<dyn Io>>);
 
 impl Connector {
-    async fn connect(self, url: Uri) -> Result<Stream, NotConnected> {
+    pub(crate) async fn connect(self, url: Uri) -> Result<Box<dyn Io>, NotConnected> {
         let secure = url.scheme_str() == Some("https");
         let host = url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
         let (to_host, to_port) = match &self.service {
@@ -58,9 +59,12 @@ impl Connector {
             None => (host.clone(), url.port_u16().unwrap_or(if secure { 443 } else { 80 })),
         };
         let opened = async {
-            let tcp = dial(&to_host, to_port).await?;
+            let tcp: Box<dyn Io> = match &self.proxy {
+                Some(proxy) => proxy.tunnel(&to_host, to_port).await?,
+                None => Box::new(dial(&to_host, to_port).await?),
+            };
             if !secure {
-                return Ok(Stream(TokioIo::new(Box::new(tcp))));
+                return Ok(tcp);
             }
             let config = self.tls.ok_or_else(|| NotConnected("TLS is not configured".to_owned()))?;
             let name = match self.server_name {
@@ -69,7 +73,7 @@ impl Connector {
             };
             let tls =
                 TlsConnector::from(config).connect(name, tcp).await.map_err(|error| tls_error(&error))?;
-            Ok(Stream(TokioIo::new(Box::new(tls))))
+            Ok(Box::new(tls) as Box<dyn Io>)
         };
         match tokio::time::timeout(CONNECT_TIMEOUT, opened).await {
             Ok(result) => result,
@@ -197,7 +201,7 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        Box::pin(self.clone().connect(url))
+        Box::pin(self.clone().connect(url).map_ok(|stream| Stream(TokioIo::new(stream))))
     }
 }
 

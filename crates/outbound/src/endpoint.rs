@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::client::{self, Pool};
 use crate::connector::Connector;
-use crate::{ConfigError, Identity, Resolver, Service, Trust, tls};
+use crate::{ConfigError, Identity, Proxy, Resolver, Service, Trust, tls};
 
 /// Largest answer that `call_json` reads.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -55,6 +55,7 @@ pub struct Options {
 pub struct Endpoint {
     pub(crate) url: Uri,
     pub(crate) pool: Pool,
+    pub(crate) connector: Connector,
     authorization: Arc<Sent>,
 }
 
@@ -79,9 +80,10 @@ impl Endpoint {
             tls: if secure { Some(tls::client_config(&options.trust, &options.identity)?) } else { None },
             server_name,
             service: options.service,
+            proxy: None,
         };
         let authorization = Arc::new(Sent::new(options.authorization)?);
-        Ok(Endpoint { url, pool: client::pool(connector), authorization })
+        Ok(Endpoint { url, pool: client::pool(connector.clone()), connector, authorization })
     }
 
     /// The server of a webhook's `clientConfig`: `service` or `url`, and `caBundle`. Without a bundle the system's
@@ -128,6 +130,13 @@ impl Endpoint {
     /// Another server with the same trust and credentials, which shares the pool of connections. `url` as in `Options`.
     pub fn at(&self, url: &str) -> Result<Endpoint, ConfigError> {
         Ok(Endpoint { url: parse_url(url)?, ..self.clone() })
+    }
+
+    /// The same server, reached through `proxy` if there is one.
+    pub fn through(self, proxy: Option<&Proxy>) -> Endpoint {
+        let Some(proxy) = proxy else { return self };
+        let connector = Connector { proxy: Some(proxy.clone()), ..self.connector };
+        Endpoint { pool: client::pool(connector.clone()), connector, ..self }
     }
 
     /// `scheme://host:port` of the URL.

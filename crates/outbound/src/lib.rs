@@ -27,7 +27,10 @@ mod client;
 mod connector;
 mod endpoint;
 mod error;
+mod grpc;
+mod konnectivity;
 mod kubeconfig;
+mod proxy;
 mod tls;
 mod webhooks;
 
@@ -44,7 +47,9 @@ use http_body_util::combinators::UnsyncBoxBody;
 pub use client::collect;
 pub use endpoint::{ANSWER_BYTES_MAX, Authorization, Endpoint, Options};
 pub use error::{ConfigError, Error};
+pub use grpc::{call_unary, unix_channel};
 pub use hyper::upgrade::Upgraded;
+pub use proxy::Proxy;
 pub use tls::{Identity, Trust};
 pub use webhooks::Webhooks;
 

@@ -5,13 +5,15 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::{ConfigError, Endpoint, Resolver};
+use crate::{ConfigError, Endpoint, Proxy, Resolver};
 
 /// Above this number, the least recently used endpoint is removed.
 const KEPT_MAX: usize = 256;
 
 pub struct Webhooks {
     resolver: Resolver,
+    service_proxy: Option<Proxy>,
+    url_proxy: Option<Proxy>,
     kept: Mutex<Kept>,
 }
 
@@ -24,7 +26,12 @@ struct Kept {
 
 impl Webhooks {
     pub fn new(resolver: Resolver) -> Webhooks {
-        Webhooks { resolver, kept: Mutex::default() }
+        Webhooks { resolver, service_proxy: None, url_proxy: None, kept: Mutex::default() }
+    }
+
+    /// Reaches the webhooks that name a Service through one proxy, and those that name a URL through another.
+    pub fn through(self, service_proxy: Option<Proxy>, url_proxy: Option<Proxy>) -> Webhooks {
+        Webhooks { service_proxy, url_proxy, ..self }
     }
 
     pub fn resolver(&self) -> &Resolver {
@@ -41,7 +48,8 @@ impl Webhooks {
             *used = now;
             return Ok(endpoint.clone());
         }
-        let endpoint = Endpoint::from_client_config(client_config, &self.resolver)?;
+        let proxy = if client_config["service"].is_object() { &self.service_proxy } else { &self.url_proxy };
+        let endpoint = Endpoint::from_client_config(client_config, &self.resolver)?.through(proxy.as_ref());
         if kept.endpoints.len() >= KEPT_MAX {
             let oldest = kept.endpoints.iter().min_by_key(|(_, (used, _))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| kept.endpoints.remove(&key));

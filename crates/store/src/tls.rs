@@ -79,7 +79,7 @@ fn paths(files: &TlsFiles) -> Vec<PathBuf> {
 /// Settings of a listener for HTTP/2 and, if `http1`, HTTP/1.1. As in etcd, the listener requires client certificates
 /// if a CA is configured.
 fn read_server(files: &TlsFiles, rules: &TlsRules, http1: bool) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(suites::provider(&rules.cipher_suites));
+    let provider = Arc::new(certificates::provider_with_suites(&rules.cipher_suites));
     let unusable = |source| TlsError::Unusable { path: files.cert_file.clone(), source };
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(protocol(rules.versions))
@@ -106,7 +106,7 @@ fn read_server(files: &TlsFiles, rules: &TlsRules, http1: bool) -> Result<Server
 }
 
 fn read_peer_client(files: &TlsFiles, rules: &TlsRules) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(suites::provider(&rules.cipher_suites));
+    let provider = Arc::new(certificates::provider_with_suites(&rules.cipher_suites));
     let unusable = |source| TlsError::Unusable { path: files.cert_file.clone(), source };
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(protocol(rules.versions))

@@ -61,7 +61,8 @@ impl Messages {
             } else if line == "}" {
                 current = None;
             } else if let Some(fields) = &mut current {
-                let (name, field) = parse_field(line, package).with_context(|| format!("not a field: {line}"))?;
+                let (name, field) =
+                    parse_field(line, package).with_context(|| format!("not a field: {line}"))?;
                 fields.insert(name, field);
             }
         }

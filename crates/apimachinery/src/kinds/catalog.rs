@@ -81,7 +81,8 @@ impl Catalog {
         let resources: Vec<_> = self.resources.iter().filter(|resource| !is_off(resource)).cloned().collect();
         let mut groups = self.groups.clone();
         for Group { name, versions } in &mut groups {
-            versions.retain(|version| resources.iter().any(|row| row.group == *name && row.version == *version));
+            versions
+                .retain(|version| resources.iter().any(|row| row.group == *name && row.version == *version));
         }
         groups.retain(|group| !group.versions.is_empty());
         Catalog {

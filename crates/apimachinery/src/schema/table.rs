@@ -26,7 +26,11 @@ pub(super) fn split(text: &'static str) -> impl Iterator<Item = (&'static str, &
 }
 
 /// Parses one type, with the fields of `added`; `resolve` gives the table's own copy of a type's name.
-pub(super) fn parse(lines: &'static str, added: &'static str, resolve: impl Fn(&str) -> Option<&'static str>) -> Option<Type> {
+pub(super) fn parse(
+    lines: &'static str,
+    added: &'static str,
+    resolve: impl Fn(&str) -> Option<&'static str>,
+) -> Option<Type> {
     let mut rows = lines.lines();
     let mut head = rows.next()?.split(' ');
     let name = head.next()?;

@@ -329,6 +329,9 @@ async fn check_token(
     if pod.value()["spec"]["nodeName"] != node {
         return refuse("node requested token bound to a pod scheduled on a different node".to_owned());
     }
+    if !attributes.write.server.config().feature_gates.is_on("ServiceAccountNodeAudienceRestriction") {
+        return Ok(());
+    }
     let audience = match request["spec"]["audiences"].as_array().map_or(&[][..], Vec::as_slice) {
         [] => "",
         [one] => one.as_str().unwrap_or_default(),

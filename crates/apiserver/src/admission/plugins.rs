@@ -156,6 +156,17 @@ impl Plugin {
     }
 }
 
+/// A plugin of a feature does nothing while the feature's gate is off.
+fn has_its_gate(config: &Config, plugin: &str) -> bool {
+    let gates = &config.feature_gates;
+    match plugin {
+        "MutatingAdmissionPolicy" => gates.is_on("MutatingAdmissionPolicy"),
+        "NodeDeclaredFeatureValidator" => gates.is_on("NodeDeclaredFeatures"),
+        "PodTopologyLabels" => gates.is_on("PodTopologyLabelsAdmission"),
+        _ => true,
+    }
+}
+
 /// The enabled plugins, in order.
 pub(super) fn selected(config: &Config) -> Result<Vec<Plugin>, String> {
     let (enabled, disabled) = (&config.enable_admission_plugins, &config.disable_admission_plugins);
@@ -176,7 +187,7 @@ pub(super) fn selected(config: &Config) -> Result<Vec<Plugin>, String> {
     let listed = |list: &[String], name: &str| list.iter().any(|listed| listed == name);
     let mut plugins = Vec::new();
     for (name, by_default) in PLUGINS {
-        if (*by_default || listed(enabled, name)) && !listed(disabled, name) {
+        if (*by_default || listed(enabled, name)) && !listed(disabled, name) && has_its_gate(config, name) {
             let plugin = Plugin::new(name, &configurations);
             plugins.extend(plugin.map_err(|why| format!("admission plugin {name}: {why}"))?);
         }

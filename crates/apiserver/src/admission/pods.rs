@@ -9,7 +9,6 @@ use super::{Attributes, Operation, list_of};
 use crate::registry::{Registry, group_resource};
 
 /// Source: upstream plugin defaulttolerationseconds (flags' defaults).
-const TOLERATION_S: i64 = 300;
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// Source: upstream pkg/apis/scheduling `SystemPriorityClasses`.
@@ -35,7 +34,7 @@ pub(super) fn taint_new_node(attributes: &Attributes<'_>, node: &mut Value) {
     }
 }
 
-/// By default, a pod tolerates a node that is not ready or unreachable for five minutes.
+/// By default, a pod tolerates a node that is not ready or unreachable for a limited time.
 pub(super) fn tolerate_for_a_while(attributes: &Attributes<'_>, pod: &mut Value) {
     let is_pod = matches!(attributes.operation, Operation::Create | Operation::Update)
         && attributes.is_main("", "pods");
@@ -47,9 +46,12 @@ pub(super) fn tolerate_for_a_while(attributes: &Attributes<'_>, pod: &mut Value)
             (text("key") == key || text("key").is_empty()) && matches!(text("effect"), "NoExecute" | "")
         })
     };
-    let missing = [NOT_READY, UNREACHABLE].into_iter().filter(|key| !tolerates(key));
+    let config = attributes.write.server.config();
+    let defaults =
+        [(NOT_READY, config.not_ready_toleration_s), (UNREACHABLE, config.unreachable_toleration_s)];
+    let missing = defaults.into_iter().filter(|(key, _)| !tolerates(key));
     let added: Vec<Value> = missing
-        .map(|key| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_S}))
+        .map(|(key, seconds)| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}))
         .collect();
     if !added.is_empty() {
         list_of(spec, "tolerations").extend(added);

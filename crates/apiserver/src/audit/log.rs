@@ -11,14 +11,13 @@ use std::time::Duration;
 use supervise::Tasks;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tracing::error;
 
 use super::rotation::RotatingFile;
-use crate::config::AuditRotation;
+use crate::config::{AuditConfig, AuditRotation};
 use crate::metrics::Metrics;
 
-const QUEUE_EVENTS_MAX: usize = 10_000;
 /// Pause after each write. Meanwhile, requests do not have to wake the thread, which takes more time than an event.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -37,20 +36,14 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn open(
-        path: &Path,
-        rotation: AuditRotation,
-        drop_when_full: bool,
-        metrics: Metrics,
-        tasks: Tasks,
-    ) -> io::Result<Log> {
-        let output = Output::open(path, rotation)?;
-        let (lines, queue) = channel(QUEUE_EVENTS_MAX);
+    pub(super) fn open(path: &Path, config: &AuditConfig, metrics: Metrics, tasks: Tasks) -> io::Result<Log> {
+        let output = Output::open(path, config.rotation)?;
+        let (lines, queue) = channel(config.log_queue_events_max.clamp(1, Semaphore::MAX_PERMITS));
         let counts = metrics.clone();
         std::thread::Builder::new()
             .name("audit-log".to_string())
             .spawn(move || write_all(queue, output, &counts))?;
-        Ok(Log { lines, drop_when_full, metrics, tasks })
+        Ok(Log { lines, drop_when_full: config.drop_when_full, metrics, tasks })
     }
 
     pub(super) async fn write(&self, line: Vec<u8>) {

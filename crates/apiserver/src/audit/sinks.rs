@@ -9,35 +9,43 @@ use supervise::Tasks;
 
 use super::log::Log;
 use super::webhook::Webhook;
-use crate::config::AuditConfig;
 use crate::rare::rarely;
-use crate::{ConfigError, StartError, metrics};
+use crate::{Config, ConfigError, StartError, metrics};
 
 pub(super) struct Sinks {
     log: Option<Log>,
     /// None: no bound.
     log_event_bytes_max: Option<usize>,
+    log_as_text: bool,
     webhook: Option<(Webhook, Option<usize>)>,
     metrics: metrics::Metrics,
 }
 
 impl Sinks {
     pub(super) fn open(
-        config: &AuditConfig,
+        config: &Config,
         metrics: metrics::Metrics,
         tasks: &Tasks,
     ) -> Result<Sinks, StartError> {
+        let (proxy, config) = (config.egress.control_plane.as_ref(), &config.audit);
         let open = |path: &std::path::PathBuf| {
-            Log::open(path, config.rotation, config.drop_when_full, metrics.clone(), tasks.clone())
+            Log::open(path, config, metrics.clone(), tasks.clone())
                 .map_err(|source| StartError::AuditLog { path: path.display().to_string(), source })
         };
         let log = config.log_path.as_ref().map(open).transpose()?;
+        let batch_bytes_max = config.webhook_batch_bytes_max;
         let webhook = config.webhook.as_ref().map(|config| {
-            let webhook = Webhook::open(config, metrics.clone(), tasks.clone());
+            let webhook = Webhook::open(config, batch_bytes_max, proxy, metrics.clone(), tasks.clone());
             webhook.map(|webhook| (webhook, config.event_bytes_max))
         });
         let webhook = webhook.transpose().map_err(|why| StartError::Config(ConfigError::Usage(why)))?;
-        Ok(Sinks { log, log_event_bytes_max: config.log_event_bytes_max, webhook, metrics })
+        Ok(Sinks {
+            log,
+            log_event_bytes_max: config.log_event_bytes_max,
+            log_as_text: config.log_as_text,
+            webhook,
+            metrics,
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -90,6 +98,9 @@ impl Sinks {
             self.metrics.audit_lost();
             None
         })?;
+        if self.log_as_text {
+            line = super::legacy::line(&serde_json::from_slice(&line).ok()?).into_bytes();
+        }
         line.push(b'\n');
         Some(line)
     }

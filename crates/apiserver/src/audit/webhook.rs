@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use outbound::Endpoint;
+use outbound::{Endpoint, Proxy};
 use serde_json::{Value, json};
 use supervise::Tasks;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -22,6 +22,7 @@ use crate::remote;
 pub(super) struct Webhook {
     endpoint: Endpoint,
     first_pause: Duration,
+    batch_bytes_max: Option<usize>,
     /// `None`: each event is sent separately while its request waits.
     queue: Option<Sender<Value>>,
     metrics: Metrics,
@@ -31,11 +32,20 @@ pub(super) struct Webhook {
 impl Webhook {
     pub(super) fn open(
         config: &AuditWebhookConfig,
+        batch_bytes_max: Option<usize>,
+        proxy: Option<&Proxy>,
         metrics: Metrics,
         tasks: Tasks,
     ) -> Result<Webhook, String> {
-        let endpoint = remote::endpoint(&config.kubeconfig)?;
-        let mut webhook = Webhook { endpoint, first_pause: config.first_pause, queue: None, metrics, tasks };
+        let endpoint = remote::endpoint(&config.kubeconfig)?.through(proxy);
+        let mut webhook = Webhook {
+            endpoint,
+            first_pause: config.first_pause,
+            batch_bytes_max,
+            queue: None,
+            metrics,
+            tasks,
+        };
         if !config.blocks {
             let (events, queue) = channel(config.queue_events_max.max(1));
             webhook.tasks.spawn("audit webhook", send_batches(queue, webhook.clone(), config.clone()));
@@ -68,6 +78,12 @@ impl Webhook {
     }
 
     async fn post(&self, events: Vec<Value>) {
+        for part in split(events, self.batch_bytes_max) {
+            self.post_list(part).await;
+        }
+    }
+
+    async fn post_list(&self, events: Vec<Value>) {
         let count = events.len();
         let list = json!({
             "kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events,
@@ -83,6 +99,24 @@ impl Webhook {
             }
         }
     }
+}
+
+/// Parts whose events have at most `bytes_max` together, or that have a single event.
+fn split(events: Vec<Value>, bytes_max: Option<usize>) -> Vec<Vec<Value>> {
+    let Some(bytes_max) = bytes_max else { return vec![events] };
+    let (mut parts, mut part_bytes): (Vec<Vec<Value>>, usize) = (Vec::new(), 0);
+    for event in events {
+        let bytes = event.to_string().len();
+        part_bytes += bytes;
+        match parts.last_mut().filter(|_| part_bytes <= bytes_max) {
+            Some(part) => part.push(event),
+            None => {
+                parts.push(vec![event]);
+                part_bytes = bytes;
+            }
+        }
+    }
+    parts
 }
 
 /// Runs until the last sender is gone and the queue is empty.
@@ -130,6 +164,13 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_that_is_too_large_is_split_in_order() {
+        let events = vec![json!(1111), json!(22), json!(333), json!(44444444)];
+        assert_eq!(json!(split(events.clone(), Some(6))), json!([[1111, 22], [333], [44444444]]));
+        assert_eq!(split(events.clone(), None), [events]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_burst_goes_at_once_and_the_rest_at_its_rate() {

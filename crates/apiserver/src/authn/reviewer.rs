@@ -27,7 +27,10 @@ pub(super) struct Reviewer {
 }
 
 impl Reviewer {
-    pub(super) fn new(config: &TokenWebhookConfig) -> Result<Reviewer, String> {
+    pub(super) fn new(
+        config: &TokenWebhookConfig,
+        proxy: Option<&outbound::Proxy>,
+    ) -> Result<Reviewer, String> {
         if !matches!(config.version.as_str(), "v1" | "v1beta1") {
             return Err(format!(
                 "unsupported authentication webhook version {:?}, supported versions are \"v1\", \"v1beta1\"",
@@ -35,7 +38,7 @@ impl Reviewer {
             ));
         }
         Ok(Reviewer {
-            endpoint: remote::endpoint(&config.kubeconfig)?,
+            endpoint: remote::endpoint(&config.kubeconfig)?.through(proxy),
             version: format!("authentication.k8s.io/{}", config.version),
             ttl: config.cache_ttl,
             answers: Recent::new(ANSWERS_MAX),

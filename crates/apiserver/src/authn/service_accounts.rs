@@ -6,28 +6,26 @@
 //! Not here: signatures (signing_keys.rs), requests for a token (endpoints/token.rs), Secrets (secret_tokens.rs).
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use apimachinery::{Value, meta, time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
+use super::CredentialsError;
 use super::bootstrap_tokens::same;
+use super::external_signer::ExternalSigner;
 use super::last_uses::{LastUses, is_marked_invalid};
-use super::signing_keys::{SigningPair, VerifyingKey, read_verifying, verified};
+use super::signing_keys::{KeySet, SigningPair, read_verifying};
 use crate::fresh::Fresh;
 use crate::object::Object;
-use crate::recent::{self, Recent};
+use crate::rare::rarely;
 use crate::{Config, User};
 
 /// Tolerance for clock differences; an object that is being deleted is accepted for the same time. Source: go-jose
 /// `DefaultLeeway`.
 const LEEWAY_S: i64 = 60;
-/// Limit of tokens with a cached signature check, and the time for which it is cached.
-const TOKENS_MAX: usize = 16_384;
-const TOKEN_TTL: Duration = Duration::from_secs(600);
 /// Issuer of tokens in Secrets.
 const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
 const LEGACY_CLAIM: &str = "kubernetes.io/serviceaccount";
@@ -40,13 +38,14 @@ pub(crate) struct ServiceAccountTokens {
     issuers: Vec<String>,
     audiences: Vec<String>,
     last_uses: LastUses,
+    /// Replaces `keys`.
+    external: OnceLock<ExternalSigner>,
+    checks_secrets: bool,
 }
 
 struct Keys {
     signing: Option<SigningPair>,
-    verifying: Vec<VerifyingKey>,
-    /// Claims of tokens that one of these keys has signed.
-    seen: Recent<Arc<Value>>,
+    verifying: Arc<KeySet>,
 }
 
 impl Keys {
@@ -65,17 +64,7 @@ impl Keys {
             None => None,
         };
         verifying.extend(signing.iter().map(|pair| pair.public.clone()));
-        Ok(Keys { signing, verifying, seen: Recent::new(TOKENS_MAX) })
-    }
-
-    fn claims(&self, token: &str) -> Option<Arc<Value>> {
-        let key = recent::key(&[token]);
-        if let Some(claims) = self.seen.get(&key) {
-            return Some(claims);
-        }
-        let claims = Arc::new(verified(token, &self.verifying)?);
-        self.seen.put(key, claims.clone(), TOKEN_TTL);
-        Some(claims)
+        Ok(Keys { signing, verifying: Arc::new(KeySet::new(verifying)) })
     }
 }
 
@@ -130,7 +119,35 @@ impl ServiceAccountTokens {
             audiences: audiences.clone(),
             issuers,
             last_uses: LastUses::default(),
+            external: OnceLock::new(),
+            checks_secrets: config.service_account_lookup,
         })
+    }
+
+    /// Gets the keys of the external signer, if there is one.
+    pub(crate) async fn connect(&self, config: &Config) -> Result<(), CredentialsError> {
+        let Some(socket) = &config.service_account_signing_endpoint else { return Ok(()) };
+        let signer = ExternalSigner::connect(socket, config.service_account_max_token_expiration).await;
+        let signer = signer
+            .map_err(|why| CredentialsError::Tokens(format!("--service-account-signing-endpoint: {why}")))?;
+        self.external.get_or_init(|| signer);
+        Ok(())
+    }
+
+    /// Asks the external signer for its keys if they are old, or lack the one that `token` names.
+    pub(crate) async fn refresh_keys(&self, token: Option<&str>) {
+        if let Some(signer) = self.external.get() {
+            rarely(signer.refresh(token)).await;
+        }
+    }
+
+    /// The longest validity that the signer supports.
+    pub(crate) fn valid_s_max(&self) -> i64 {
+        self.external.get().map_or(i64::MAX, ExternalSigner::valid_s_max)
+    }
+
+    fn verifying(&self) -> Arc<KeySet> {
+        self.external.get().map_or_else(|| self.keys.get().verifying.clone(), ExternalSigner::keys)
     }
 
     pub(super) fn last_uses(&self) -> &LastUses {
@@ -148,20 +165,12 @@ impl ServiceAccountTokens {
 
     /// For `/openid/v1/jwks`, without duplicates.
     pub(crate) fn jwks(&self) -> Value {
-        let known = self.keys.get();
-        let mut keys: Vec<&Value> = Vec::new();
-        for key in known.verifying.iter().map(VerifyingKey::jwk) {
-            if !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        json!({ "keys": keys })
+        self.verifying().jwks()
     }
 
     /// `None`: this server has no signing key or no issuer.
-    pub(crate) fn issue(&self, grant: &Grant<'_>) -> Option<Result<String, String>> {
-        let (keys, issuer) = (self.keys.get(), self.issuer()?);
-        let signing = keys.signing.as_ref()?;
+    pub(crate) async fn issue(&self, grant: &Grant<'_>) -> Option<Result<String, String>> {
+        let issuer = self.issuer()?;
         let mut named = json!({
             "namespace": grant.namespace,
             "serviceaccount": {"name": grant.account, "uid": grant.account_uid},
@@ -172,7 +181,7 @@ impl ServiceAccountTokens {
         if let Some(warn_after_s) = grant.warn_after_s {
             named["warnafter"] = json!(grant.now_s + warn_after_s);
         }
-        Some(signing.token(&json!({
+        let claims = json!({
             "aud": grant.audiences,
             "exp": grant.now_s.saturating_add(grant.valid_s),
             "iat": grant.now_s,
@@ -181,7 +190,11 @@ impl ServiceAccountTokens {
             "kubernetes.io": named,
             "nbf": grant.now_s,
             "sub": format!("system:serviceaccount:{}:{}", grant.namespace, grant.account),
-        })))
+        });
+        match self.external.get() {
+            Some(signer) => Some(rarely(signer.token(&claims)).await),
+            None => Some(self.keys.get().signing.as_ref()?.token(&claims)),
+        }
     }
 
     /// The token for a Secret, without an expiry time. `None`: there is no signing key.
@@ -210,13 +223,22 @@ impl ServiceAccountTokens {
 
     /// `wanted`: the token must name one of these audiences.
     pub(crate) fn judge(&self, token: &str, wanted: &[String], now_s: i64, lookup: Lookup<'_>) -> Verdict {
-        let Some(claims) = self.keys.get().claims(token) else { return Verdict::Foreign };
+        let Some(claims) = self.verifying().claims(token) else { return Verdict::Foreign };
         if claims["iss"] == LEGACY_ISSUER {
             // Tokens in Secrets name no audience; they are valid for this server.
             let common: Vec<String> =
                 self.audiences.iter().filter(|own| wanted.contains(own)).cloned().collect();
             if common.is_empty() && !self.audiences.is_empty() {
                 return Verdict::Refused("token audiences are invalid for the target audiences");
+            }
+            if !self.checks_secrets {
+                let claim = |name| legacy_claim(&claims, name);
+                let user = account_user(
+                    claim("namespace"),
+                    claim("service-account.name"),
+                    claim("service-account.uid"),
+                );
+                return Verdict::User(user, common);
             }
             let Some((user, item, secret)) = user_of_secret(&claims, token, now_s, lookup) else {
                 return Verdict::Unknown;
@@ -269,6 +291,10 @@ fn account_user(namespace: &str, name: &str, uid: &str) -> User {
     }
 }
 
+fn legacy_claim<'a>(claims: &'a Value, name: &str) -> &'a str {
+    claims[format!("{LEGACY_CLAIM}/{name}")].as_str().unwrap_or_default()
+}
+
 /// The user, and the Secret with its name. `None`: the Secret does not contain this token any more, or the account was
 /// deleted.
 fn user_of_secret(
@@ -277,7 +303,7 @@ fn user_of_secret(
     now_s: i64,
     lookup: Lookup<'_>,
 ) -> Option<(User, String, Arc<Object>)> {
-    let claim = |name: &str| claims[format!("{LEGACY_CLAIM}/{name}")].as_str().unwrap_or_default();
+    let claim = |name| legacy_claim(claims, name);
     let (namespace, name) = (claim("namespace"), claim("service-account.name"));
     let uid = claim("service-account.uid");
     let item = format!("{namespace}/{}", claim("secret.name"));
@@ -359,7 +385,7 @@ mod tests {
             valid_s: 600,
             warn_after_s: None,
         };
-        let token = tokens.issue(&grant).unwrap().unwrap();
+        let token = futures_util::FutureExt::now_or_never(tokens.issue(&grant)).unwrap().unwrap().unwrap();
         let lookup = |plural: &str, item: &str| {
             let found = objects.iter().find(|(known, name, _)| (*known, *name) == (plural, item));
             found.map(|(_, _, uid)| Arc::new(Object::new(json!({"metadata": {"uid": uid}}), 1, 1)))
@@ -383,6 +409,16 @@ mod tests {
         let objects = [account, ("pods", "d/p", "pu")];
         let Verdict::User(user, _) = verdict(&[pod], "https://issuer", 0, &objects) else { panic!() };
         assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["p"]);
+    }
+
+    #[test]
+    fn without_lookup_a_token_outlives_its_secret() {
+        let tokens = ServiceAccountTokens { checks_secrets: false, ..tokens() };
+        let token = tokens.issue_for_secret("d", "a", "u", "s").unwrap().unwrap();
+        let Verdict::User(user, _) = tokens.judge(&token, tokens.audiences(), NOW_S, &|_, _| None) else {
+            panic!()
+        };
+        assert_eq!((user.name.as_str(), user.uid.as_str()), ("system:serviceaccount:d:a", "u"));
     }
 
     #[test]

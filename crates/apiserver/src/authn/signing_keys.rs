@@ -6,6 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,6 +21,11 @@ use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
+use crate::recent::{self, Recent};
+
+/// Limit of tokens with a cached signature check, and the time for which it is cached.
+const TOKENS_MAX: usize = 16_384;
+const TOKEN_TTL: Duration = Duration::from_secs(600);
 const P256: &str = "1.2.840.10045.3.1.7";
 const P384: &str = "1.3.132.0.34";
 
@@ -74,6 +80,8 @@ pub(super) struct VerifyingKey {
     algorithm: Algorithm,
     key: Vec<u8>,
     jwk: Value,
+    /// Whether `/openid/v1/jwks` lists the key.
+    is_published: bool,
 }
 
 impl VerifyingKey {
@@ -106,7 +114,20 @@ impl VerifyingKey {
         for (name, value) in [("use", "sig"), ("kid", &id), ("alg", algorithm.name())] {
             jwk[name] = json!(value);
         }
-        Ok(VerifyingKey { id, algorithm, key: info.subject_public_key.data.to_vec(), jwk })
+        Ok(VerifyingKey {
+            id,
+            algorithm,
+            key: info.subject_public_key.data.to_vec(),
+            jwk,
+            is_published: true,
+        })
+    }
+
+    /// A key of an external signer, which chooses its id.
+    pub(super) fn named(der: &[u8], id: &str, is_published: bool) -> Result<VerifyingKey, String> {
+        let mut key = VerifyingKey { id: id.to_owned(), is_published, ..VerifyingKey::of_public(der)? };
+        key.jwk["kid"] = json!(id);
+        Ok(key)
     }
 
     /// In the form of `/openid/v1/jwks`.
@@ -116,6 +137,46 @@ impl VerifyingKey {
 
     fn accepts(&self, message: &[u8], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(self.algorithm.verification(), &self.key).verify(message, signature).is_ok()
+    }
+}
+
+/// The keys whose tokens are accepted.
+pub(super) struct KeySet {
+    keys: Vec<VerifyingKey>,
+    /// Claims of tokens that one of these keys has signed.
+    seen: Recent<Arc<Value>>,
+}
+
+impl KeySet {
+    pub(super) fn new(keys: Vec<VerifyingKey>) -> KeySet {
+        KeySet { keys, seen: Recent::new(TOKENS_MAX) }
+    }
+
+    /// `None`: none of the keys has signed the token.
+    pub(super) fn claims(&self, token: &str) -> Option<Arc<Value>> {
+        let key = recent::key(&[token]);
+        if let Some(claims) = self.seen.get(&key) {
+            return Some(claims);
+        }
+        let claims = Arc::new(verified(token, &self.keys)?);
+        self.seen.put(key, claims.clone(), TOKEN_TTL);
+        Some(claims)
+    }
+
+    /// `None`: no key has this id.
+    pub(super) fn is_published(&self, id: &str) -> Option<bool> {
+        self.keys.iter().find(|key| key.id == id).map(|key| key.is_published)
+    }
+
+    /// For `/openid/v1/jwks`, without duplicates.
+    pub(super) fn jwks(&self) -> Value {
+        let mut keys: Vec<&Value> = Vec::new();
+        for key in self.keys.iter().filter(|key| key.is_published).map(VerifyingKey::jwk) {
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        json!({ "keys": keys })
     }
 }
 

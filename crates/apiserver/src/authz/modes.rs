@@ -31,8 +31,10 @@ pub(super) fn read(
     index: &Arc<Index>,
     nodes: &Arc<Graph>,
 ) -> Result<Fresh<Vec<Mode>>, String> {
+    let proxy = config.egress.control_plane.clone();
     let (config, index, nodes) = (config.authorization.clone(), index.clone(), nodes.clone());
-    Fresh::new(config.file.iter().cloned().collect(), move || {
+    let files = config.file.iter().cloned().collect();
+    let read_modes = move || -> Result<Vec<Mode>, String> {
         let Some(file) = &config.file else {
             return config.modes.iter().map(|mode| Mode::new(*mode, &config, &index, &nodes)).collect();
         };
@@ -41,6 +43,15 @@ pub(super) fn read(
             Named::Webhook(webhook) => Ok(Mode::Webhook(webhook)),
         };
         configuration::read(file)?.into_iter().map(open).collect()
+    };
+    Fresh::new(files, move || {
+        let mut modes = read_modes()?;
+        for mode in &mut modes {
+            if let Mode::Webhook(webhook) = mode {
+                webhook.endpoint = webhook.endpoint.clone().through(proxy.as_ref());
+            }
+        }
+        Ok::<_, String>(modes)
     })
 }
 

@@ -8,6 +8,8 @@ use apimachinery::Value;
 use apimachinery::kinds::Catalog;
 use serde_json::json;
 
+use crate::Config;
+
 /// An object and the path of its collection.
 pub(crate) struct Described {
     pub(crate) plural: &'static str,
@@ -40,19 +42,20 @@ const GROUP_PRIORITIES: &[(&str, i32)] = &[
     ("flowcontrol.apiserver.k8s.io", 16100),
 ];
 
-pub(super) fn all(service_range: &str) -> Vec<Described> {
-    let mut all = api_services();
+pub(super) fn all(config: &Config) -> Vec<Described> {
+    let mut all = api_services(&config.runtime_config.restrict(Catalog::builtin()));
     all.extend(priority_classes());
-    let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": [service_range]}});
+    let range =
+        json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": [config.service_cluster_ip_range]}});
     all.push(Described { plural: "servicecidrs", group: "networking.k8s.io", value: range });
     all.extend(priority_levels());
     all.extend(flow_schemas());
     all
 }
 
-fn api_services() -> Vec<Described> {
+fn api_services(served: &Catalog) -> Vec<Described> {
     let mut services = Vec::new();
-    for group in Catalog::builtin().groups() {
+    for group in served.groups() {
         let Some((_, priority)) = GROUP_PRIORITIES.iter().find(|(name, _)| *name == group.name) else {
             continue;
         };
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn every_object_is_one_that_the_server_accepts() {
-        let all = all("10.0.0.0/24");
+        let all = all(&Config::default());
         assert!(all.len() > 40);
         for Described { plural, group, mut value } in all {
             let resource = kinds::find(group, "v1", plural).unwrap();

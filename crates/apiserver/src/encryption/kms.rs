@@ -9,7 +9,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::uri::PathAndQuery;
 use prost::Message;
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk};
 use tonic::transport::{Channel, Endpoint};
@@ -230,15 +229,7 @@ impl Kms {
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
     {
-        let mut client = tonic::client::Grpc::new(self.channel.clone());
-        let answered = async {
-            client.ready().await.map_err(|error| error.to_string())?;
-            let codec = tonic_prost::ProstCodec::<Q, A>::default();
-            let path = PathAndQuery::from_static(method);
-            let answer = client.unary(tonic::Request::new(request), path, codec).await;
-            Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
-        };
-        tokio::time::timeout(self.timeout, answered).await.map_err(|_| "no answer in time".to_owned())?
+        outbound::call_unary(&self.channel, method, request, self.timeout).await
     }
 }
 

@@ -46,7 +46,10 @@ pub(super) async fn dispatch(call: Call<'_>, verb: &str) -> Result<Response<Body
         ("token", _) if built.token => not_allowed(),
         // Otherwise a session below `/watch/` would be authorized as a watch.
         ("log" | "exec" | "attach" | "portforward" | "proxy", _) if verb != "watch" => {
-            if verb == "get" && matches!(call.subresource.as_str(), "exec" | "attach" | "portforward") {
+            if verb == "get"
+                && matches!(call.subresource.as_str(), "exec" | "attach" | "portforward")
+                && call.server.config().feature_gates.is_on("AuthorizePodWebsocketUpgradeCreatePermission")
+            {
                 // A websocket starts with GET, but needs the permission for POST.
                 call.authorize_create().await?;
             }

@@ -48,7 +48,9 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     }
     let account = get(&call, "serviceaccounts", &call.namespace, &call.name).await?;
     let uid = meta::of(&account).uid().to_owned();
-    if !meta::of(&sent).uid().is_empty() && meta::of(&sent).uid() != uid {
+    let config = call.server.config();
+    let checks_uid = config.feature_gates.is_on("TokenRequestServiceAccountUIDValidation");
+    if checks_uid && !meta::of(&sent).uid().is_empty() && meta::of(&sent).uid() != uid {
         let why = format!(
             "the UID in the token request ({}) does not match the UID of the service account ({uid})",
             meta::of(&sent).uid()
@@ -61,12 +63,12 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     check_validity(valid_s)?;
     let bound = bound(&call, &spec["boundObjectRef"]).await?;
 
-    let config = call.server.config();
     let longest_s = i64::try_from(config.service_account_max_token_expiration.as_secs()).unwrap_or(0);
     if longest_s > 0 {
         valid_s = valid_s.min(longest_s);
     }
     let tokens = call.server.authenticator().service_accounts();
+    valid_s = valid_s.min(tokens.valid_s_max());
     let asked = spec["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut audiences: Vec<String> = asked.map(str::to_owned).collect();
     if audiences.is_empty() {
@@ -84,10 +86,10 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
         bound: &bound,
         audiences: &audiences,
         now_s,
-        valid_s: if extended { POD_VALID_S_EXTENDED } else { valid_s },
+        valid_s: if extended { POD_VALID_S_EXTENDED.min(tokens.valid_s_max()) } else { valid_s },
         warn_after_s: extended.then_some(valid_s),
     };
-    let token = match tokens.issue(&grant) {
+    let token = match tokens.issue(&grant).await {
         Some(token) => token.map_err(|why| Status::internal(format!("failed to generate token: {why}")))?,
         None => {
             let what = "a token without --service-account-signing-key-file and --service-account-issuer";

@@ -52,6 +52,9 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
     if answer.format == Format::Yaml {
         return Err(Status::not_acceptable(&[crate::negotiate::JSON, crate::negotiate::PROTOBUF]));
     }
+    if !call.server.config().feature_gates.is_on("WatchList") {
+        WatchOptions::refuse_initial_events(call.query())?;
+    }
     let options = WatchOptions::parse(call.query())?;
     let mut fields = options.field_selector.clone();
     if !call.name.is_empty() {

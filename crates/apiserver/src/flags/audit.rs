@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{GoBool, go_duration};
+use super::{GoBool, go_duration, invalid};
 use crate::config::{AuditConfig, AuditRotation, AuditWebhookConfig, ConfigError};
 
 /// Source: gopkg.in/natefinch/lumberjack.v2, which kube-apiserver writes its audit log with.
@@ -31,7 +31,13 @@ pub(super) struct AuditFlags {
     /// Compress rotated audit logs with gzip
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true")]
     audit_log_compress: GoBool,
-    /// batch drops events when the queue is full, blocking holds requests back
+    /// json, or legacy for a line of text for each event
+    #[arg(long, default_value = "json")]
+    audit_log_format: String,
+    /// Events that may wait for the log
+    #[arg(long, default_value_t = AuditConfig::default().log_queue_events_max)]
+    audit_log_batch_buffer_size: usize,
+    /// batch drops events when the queue is full, blocking holds requests back; blocking-strict is like blocking
     #[arg(long, default_value = "blocking")]
     audit_log_mode: String,
     /// Leave the bodies out of events that are too large
@@ -72,7 +78,7 @@ pub(super) struct AuditWebhookFlags {
     #[arg(long, default_value_t = 15)]
     audit_webhook_batch_throttle_burst: u32,
     /// Pause before a batch that failed is sent again
-    #[arg(long, default_value = "10s", value_parser = go_duration)]
+    #[arg(long, alias = "audit-webhook-batch-initial-backoff", default_value = "10s", value_parser = go_duration)]
     audit_webhook_initial_backoff: Duration,
     /// Leave the bodies out of events that are too large
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true")]
@@ -80,10 +86,13 @@ pub(super) struct AuditWebhookFlags {
     /// Bytes above which an event is too large
     #[arg(long, default_value_t = 100 * 1024)]
     audit_webhook_truncate_max_event_size: usize,
+    /// Bytes above which a batch is split, if truncation is enabled
+    #[arg(long, default_value_t = 10 * 1024 * 1024)]
+    audit_webhook_truncate_max_batch_size: usize,
 }
 
 impl AuditWebhookFlags {
-    fn into_config(self) -> Result<Option<AuditWebhookConfig>, ConfigError> {
+    fn into_config(self, warnings: &mut Vec<String>) -> Result<Option<AuditWebhookConfig>, ConfigError> {
         let Some(kubeconfig) = self.audit_webhook_config_file else { return Ok(None) };
         let (per_s, burst) = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
         if self.audit_webhook_batch_throttle_enable.0 && !(per_s > 0.0 && burst > 0) {
@@ -95,7 +104,7 @@ impl AuditWebhookFlags {
         }
         Ok(Some(AuditWebhookConfig {
             kubeconfig,
-            blocks: !drops("audit-webhook-mode", &self.audit_webhook_mode)?,
+            blocks: !drops("audit-webhook-mode", &self.audit_webhook_mode, warnings)?,
             queue_events_max: self.audit_webhook_batch_buffer_size,
             batch_events_max: self.audit_webhook_batch_max_size,
             batch_wait_max: self.audit_webhook_batch_max_wait,
@@ -110,7 +119,7 @@ impl AuditWebhookFlags {
 }
 
 impl AuditFlags {
-    pub(super) fn into_config(self) -> Result<AuditConfig, ConfigError> {
+    pub(super) fn into_config(self, warnings: &mut Vec<String>) -> Result<AuditConfig, ConfigError> {
         Ok(AuditConfig {
             policy_file: self.audit_policy_file,
             routine: true,
@@ -122,20 +131,34 @@ impl AuditFlags {
                 backups_max: self.audit_log_maxbackup,
                 compress: self.audit_log_compress.0,
             },
-            drop_when_full: drops("audit-log-mode", &self.audit_log_mode)?,
+            drop_when_full: drops("audit-log-mode", &self.audit_log_mode, warnings)?,
             log_event_bytes_max: self
                 .audit_log_truncate_enabled
                 .0
                 .then_some(self.audit_log_truncate_max_event_size),
-            webhook: self.webhook.into_config()?,
+            log_as_text: match self.audit_log_format.as_str() {
+                "json" => false,
+                "legacy" => true,
+                other => return Err(invalid("audit-log-format", other, "must be json or legacy")),
+            },
+            log_queue_events_max: self.audit_log_batch_buffer_size,
+            webhook_batch_bytes_max: Some(self.webhook.audit_webhook_truncate_max_batch_size)
+                .filter(|_| self.webhook.audit_webhook_truncate_enabled.0),
+            webhook: self.webhook.into_config(warnings)?,
         })
     }
 }
 
-fn drops(flag: &'static str, mode: &str) -> Result<bool, ConfigError> {
+fn drops(flag: &'static str, mode: &str, warnings: &mut Vec<String>) -> Result<bool, ConfigError> {
     match mode {
         "batch" => Ok(true),
-        "blocking" | "blocking-strict" => Ok(false),
+        "blocking" => Ok(false),
+        "blocking-strict" => {
+            warnings.push(format!(
+                "--{flag}={mode} is honoured in part: requests wait for their events, but do not fail if one is lost"
+            ));
+            Ok(false)
+        }
         _ => Err(ConfigError::Value {
             flag,
             value: mode.to_string(),

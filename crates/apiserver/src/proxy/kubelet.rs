@@ -35,9 +35,11 @@ impl Kubelets {
             (Some(chain), Some(key)) => Identity::Files { chain: chain.clone(), key: key.clone() },
             _ => Identity::None,
         };
+        let proxy = config.egress.cluster.clone();
         let make = move |trust| {
             let (url, identity) = ("https://kubelet".to_owned(), identity.clone());
             Endpoint::new(Options { url, trust, identity, ..Options::default() })
+                .map(|endpoint| endpoint.through(proxy.as_ref()))
         };
         let unverified = make(Trust::Anyone)?;
         let authority = config.kubelet_certificate_authority.clone();

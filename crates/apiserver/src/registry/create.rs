@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use super::{ATTEMPTS_MAX, Part, Registry, SERVER_TIMEOUT, Write, encode, group_kind, group_resource};
 use crate::admission::{Attributes, Charge, Operation};
-use crate::authz;
 use crate::conversion;
 use crate::definitions::{GROUP, PLURAL};
 use crate::object::Object;
 use crate::render::now_s;
 use crate::storage::{Created, ExtraOp};
 use crate::strategy::{self, addresses::is_service};
+use crate::{authz, cluster_policy, feature_gates};
 
 /// Attempts to find a free name for `generateName`. Source: upstream registry/generic
 /// `maxNameGenerationCreateAttempts`.
@@ -136,10 +136,13 @@ impl Registry {
         }
         self.rules.judge_object(write, &value, None, &mut errors).await?;
         let mut value = if custom { value } else { kinds::to_storage(write.resource, value) };
+        let config = write.server.config();
+        feature_gates::fields::drop_disabled(&config.feature_gates, write.stored(), &mut value, None);
         strategy::prepare_create(write.ruled_by(), &mut value, write.caller);
         if !custom && !write.is_own() {
             errors.extend(validate::create(write.resource, &value));
         }
+        errors.extend(cluster_policy::validate(config, write.stored(), &value, None));
         errors.extend(strategy::validate_create(write.stored(), &value));
         errors.extend(self.rules.judge_definition(write.stored(), Part::Main, &value, None).await?);
         if !errors.is_empty() {

@@ -67,7 +67,10 @@ impl Registry {
             let next = match check_preconditions(write.resource, name, old.value(), options) {
                 Ok(()) => {
                     self.admission.validate(self, &attributes, old.value()).await?;
-                    decide(stored, old.value(), options)
+                    match write.server.config().garbage_collection {
+                        true => decide(stored, old.value(), options),
+                        false => decide(stored, old.value(), &without_propagation(options, old.value())),
+                    }
                 }
                 Err(_) if !fresh => Next::Leave,
                 Err(status) => return Err(status),
@@ -168,6 +171,13 @@ pub(crate) fn check_preconditions(
         }
     }
     Ok(())
+}
+
+/// Options that add no finalizer of the garbage collector, and remove none.
+fn without_propagation(options: &DeleteOptions, old: &Value) -> DeleteOptions {
+    let has_one = [ORPHAN, FOREGROUND].iter().any(|name| meta::of(old).has_finalizer(name));
+    let propagation = (!has_one).then_some(Propagation::Background);
+    DeleteOptions { propagation, orphan_dependents: None, ..options.clone() }
 }
 
 /// Decides about an object whose preconditions hold.

@@ -12,12 +12,12 @@ use apimachinery::{defaults, meta, validate};
 
 use super::{ATTEMPTS_MAX, Registry, Write, encode, group_kind, group_resource, same_content};
 use crate::admission::{Attributes, Charge, Operation};
-use crate::authz;
 use crate::conversion;
 use crate::object::Object;
 use crate::render::view;
 use crate::storage::{ExtraOp, Swapped};
 use crate::strategy;
+use crate::{authz, cluster_policy, feature_gates};
 
 /// The part of an object that a request may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -189,6 +189,8 @@ impl Registry {
         let attributes = Attributes { write, operation: Operation::Update, name, old: Some(old.value()) };
         self.admission.mutate(self, &attributes, &mut new).await?;
         let mut new = if custom { new } else { to_storage(resource, new) };
+        let config = write.server.config();
+        feature_gates::fields::drop_disabled(&config.feature_gates, stored, &mut new, Some(before.value()));
         strategy::prepare_update(write.ruled_by(), part, &mut new, before.value());
         let known = if custom { shown.value() } else { old.value() };
         let mut errors = match part {
@@ -205,6 +207,7 @@ impl Registry {
         if custom {
             self.rules.judge_object(write, &new, Some(shown.value()), &mut errors).await?;
         }
+        errors.extend(cluster_policy::validate(config, stored, &new, Some(before.value())));
         errors.extend(strategy::validate_update(stored, part, &new, before.value()));
         errors.extend(self.rules.judge_definition(stored, part, &new, Some(before.value())).await?);
         if !errors.is_empty() {

@@ -48,6 +48,10 @@ async fn weather(request: Request<Incoming>) -> Response<apiserver::Body> {
 }
 
 async fn start_with_weather() -> Server {
+    start_with_weather_and(Config::default()).await
+}
+
+async fn start_with_weather_and(config: Config) -> Server {
     let authority = Authority::new();
     let port =
         authority.serve("station.default.svc", Arc::new(|request| weather(request).boxed())).await.port();
@@ -60,7 +64,7 @@ async fn start_with_weather() -> Server {
     let config = Config {
         proxy_client_cert_file: write("chain", chain),
         proxy_client_key_file: write("key", key),
-        ..Config::default()
+        ..config
     };
     let server = start_with(FakeEtcd::new(), config).await;
     let service = json!({
@@ -119,6 +123,14 @@ async fn another_server_answers_and_learns_who_asks() {
     assert_eq!(headers, expected);
     let moved = server.get(&format!("{API}/moved")).await;
     assert_eq!((moved.code, moved.headers.get("location")), (502, None));
+}
+
+#[tokio::test]
+async fn a_redirect_is_passed_on_if_the_operator_allows_it() {
+    let server =
+        start_with_weather_and(Config { aggregator_rejects_redirects: false, ..Config::default() }).await;
+    let moved = server.get(&format!("{API}/moved")).await;
+    assert!((300..400).contains(&moved.code) && moved.headers.contains_key("location"), "{}", moved.code);
 }
 
 #[tokio::test]

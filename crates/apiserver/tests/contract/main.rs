@@ -10,6 +10,7 @@ mod client;
 mod conversions;
 mod custom;
 mod documents;
+mod egress;
 mod fake_etcd;
 mod histories;
 mod hook;

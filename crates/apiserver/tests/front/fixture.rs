@@ -101,12 +101,17 @@ impl Member {
 
     /// All audit events, as soon as one of them matches.
     pub(crate) async fn audited(&self, fits: impl Fn(&Value) -> bool) -> Value {
+        let line = self.audit_line(|line| serde_json::from_str(line).is_ok_and(|event| fits(&event))).await;
+        serde_json::from_str(&line).unwrap()
+    }
+
+    /// The first line of the audit log that matches, as soon as there is one.
+    pub(crate) async fn audit_line(&self, fits: impl Fn(&str) -> bool) -> String {
         let path: PathBuf = self.directory.path().join("audit.log");
         for _ in 0..300 {
             let text = std::fs::read_to_string(&path).unwrap();
-            let events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            if let Some(event) = events.into_iter().find(&fits) {
-                return event;
+            if let Some(line) = text.lines().find(|line| fits(line)) {
+                return line.to_owned();
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

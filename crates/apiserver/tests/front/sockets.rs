@@ -22,8 +22,8 @@ use crate::fixture::{Member, PODS, body, root};
 
 pub(crate) struct Served {
     pub(crate) member: Member,
-    address: SocketAddr,
-    stop: CancellationToken,
+    pub(crate) address: SocketAddr,
+    pub(crate) stop: CancellationToken,
     serving: JoinHandle<()>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn serve_with(pki: &Pki, change: impl FnOnce(&mut Config)) -> S
     Served { member, address, stop, serving }
 }
 
-async fn ask(
+pub(crate) async fn ask(
     served: &Served,
     client: Arc<ClientConfig>,
     protocols: &[&[u8]],
@@ -96,7 +96,7 @@ async fn carry(
     send(TokioIo::new(stream), is_http2, request).await
 }
 
-async fn send(
+pub(crate) async fn send(
     stream: TokioIo<tokio_rustls::client::TlsStream<TcpStream>>,
     is_http2: bool,
     mut request: Request<Body>,

@@ -1,0 +1,146 @@
+//! Flags that say which APIs are served, and what they admit.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::{GoBool, invalid};
+use crate::config::{Config, ConfigError};
+use crate::{FeatureGates, RuntimeConfig};
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct ApiFlags {
+    /// Admit privileged and hostProcess containers. The default of kube-apiserver is false
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true")]
+    allow_privileged: GoBool,
+    /// KEY=true|false: switches built-in APIs. A key is GROUP/VERSION, GROUP/VERSION/RESOURCE, v1, api/all, api/ga,
+    /// api/beta or api/alpha. Alpha and beta versions of Kubernetes' APIs cannot be switched on
+    #[arg(long, value_delimiter = ',')]
+    runtime_config: Vec<String>,
+    /// GATE=true|false: switches features; AllAlpha and AllBeta stand for all gates of the stage
+    #[arg(long, value_delimiter = ',')]
+    feature_gates: Vec<String>,
+    /// How long pods tolerate a node that is not ready, unless they say otherwise
+    #[arg(long, default_value_t = 300)]
+    default_not_ready_toleration_seconds: i64,
+    /// How long pods tolerate a node that is unreachable, unless they say otherwise
+    #[arg(long, default_value_t = 300)]
+    default_unreachable_toleration_seconds: i64,
+    /// Add the finalizers orphan and foregroundDeletion, which only a garbage collector removes
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true")]
+    enable_garbage_collector: GoBool,
+    /// Answer 502 instead of passing on a redirect of an aggregated API server
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true")]
+    aggregator_reject_forwarding_redirect: GoBool,
+    /// Host in the addresses that discovery and the OpenID configuration name [default: the advertised address]
+    #[arg(long)]
+    external_hostname: Option<String>,
+    /// CIDR of the addresses given to services. Of two ranges, only that of IPv4 is used
+    #[arg(long, default_value = "10.0.0.0/24")]
+    service_cluster_ip_range: String,
+    /// Ports given to services of type NodePort
+    #[arg(long, default_value = "30000-32767")]
+    service_node_port_range: String,
+    /// Makes the Service kubernetes of type NodePort, with this port; 0 is ClusterIP
+    #[arg(long, default_value_t = 0)]
+    kubernetes_service_node_port: u16,
+    /// none leaves the endpoints of the Service kubernetes alone. With lease and master-count, as without the flag,
+    /// each server adds its address, and none is removed
+    #[arg(long)]
+    endpoint_reconciler_type: Option<String>,
+}
+
+impl ApiFlags {
+    /// `config` with the settings of these flags.
+    pub(super) fn apply(self, config: Config, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
+        let runtime_config = switches("runtime-config", &self.runtime_config, Some(true))?;
+        let (low, high) = port_range(&self.service_node_port_range)?;
+        let node_port = Some(self.kubernetes_service_node_port).filter(|port| *port != 0);
+        if let Some(port) = node_port.filter(|port| !(low..=high).contains(port)) {
+            let why = format!("kubernetes service node port range {low}-{high} doesn't contain {port}");
+            return Err(ConfigError::Usage(why));
+        }
+        Ok(Config {
+            allow_privileged: self.allow_privileged.0,
+            runtime_config: RuntimeConfig::new(&runtime_config, warnings).map_err(ConfigError::Usage)?,
+            feature_gates: FeatureGates::new(
+                &switches("feature-gates", &self.feature_gates, None)?,
+                warnings,
+            ),
+            not_ready_toleration_s: self.default_not_ready_toleration_seconds,
+            unreachable_toleration_s: self.default_unreachable_toleration_seconds,
+            garbage_collection: self.enable_garbage_collector.0,
+            aggregator_rejects_redirects: self.aggregator_reject_forwarding_redirect.0,
+            external_hostname: self.external_hostname,
+            service_cluster_ip_range: ipv4_range(&self.service_cluster_ip_range, warnings)?,
+            service_node_port_range: (low, high),
+            kubernetes_service_node_port: node_port,
+            publishes_endpoints: publishes_endpoints(self.endpoint_reconciler_type.as_deref(), warnings)?,
+            ..config
+        })
+    }
+}
+
+/// Reads `KEY=true` and `KEY=false`; the last value of a key counts. `bare` is the value of a key alone.
+fn switches(
+    flag: &'static str,
+    pairs: &[String],
+    bare: Option<bool>,
+) -> Result<BTreeMap<String, bool>, ConfigError> {
+    let mut switches = BTreeMap::new();
+    for pair in pairs.iter().filter(|pair| !pair.is_empty()) {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let value = match value.trim() {
+            "" => bare,
+            text => text.parse().ok().map(|GoBool(value)| value),
+        };
+        let value = value.ok_or_else(|| invalid(flag, pair, "the value must be true or false"))?;
+        // A gate may name its component, and `kube` is the only one.
+        switches.insert(key.trim().trim_start_matches("kube:").to_owned(), value);
+    }
+    Ok(switches)
+}
+
+fn publishes_endpoints(reconciler: Option<&str>, warnings: &mut Vec<String>) -> Result<bool, ConfigError> {
+    match reconciler {
+        None => Ok(true),
+        Some("none") => Ok(false),
+        Some(name @ ("lease" | "master-count")) => {
+            warnings.push(format!(
+                "--endpoint-reconciler-type={name} is honoured in part: each server adds its address to the Service \
+                 kubernetes, but the address of one that has stopped is not removed"
+            ));
+            Ok(true)
+        }
+        Some(other) => Err(invalid("endpoint-reconciler-type", other, "must be lease, master-count or none")),
+    }
+}
+
+/// A single range, or that of IPv4 out of a dual-stack pair.
+fn ipv4_range(text: &str, warnings: &mut Vec<String>) -> Result<String, ConfigError> {
+    let is_ipv4 = |range: &str| Some(range.trim().split_once('/')?.0.parse::<IpAddr>().ok()?.is_ipv4());
+    let Some((first, second)) = text.split_once(',') else { return Ok(text.to_owned()) };
+    let (used, unused) = match (is_ipv4(first), is_ipv4(second).filter(|_| !second.contains(','))) {
+        (Some(true), Some(false)) => (first, second),
+        (Some(false), Some(true)) => (second, first),
+        _ => {
+            return Err(invalid(
+                "service-cluster-ip-range",
+                text,
+                "must be two CIDRs of different IP families",
+            ));
+        }
+    };
+    warnings.push(format!(
+        "--service-cluster-ip-range={text} is honoured in part: services get addresses of {used} only, none of {unused}"
+    ));
+    Ok(used.trim().to_owned())
+}
+
+/// `30000-32767`
+fn port_range(text: &str) -> Result<(u16, u16), ConfigError> {
+    let bounds = text.split_once('-').and_then(|(low, high)| Some((low.parse().ok()?, high.parse().ok()?)));
+    match bounds {
+        Some((low, high)) if low <= high && low > 0 => Ok((low, high)),
+        _ => Err(invalid("service-node-port-range", text, "must be LOW-HIGH")),
+    }
+}

@@ -1,0 +1,88 @@
+//! Proxies that open TCP connections for this server: by HTTP CONNECT, or by Konnectivity's gRPC protocol.
+//!
+//! Invariant: if the proxy fails, the connection fails; it is never made directly instead.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::connector::{Io, NotConnected};
+use crate::grpc::connect_unix;
+use crate::{ConfigError, Endpoint, Options, konnectivity};
+
+/// Limit of the proxy's response to CONNECT.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// Cheap to clone. See `Endpoint::through`.
+#[derive(Debug, Clone)]
+pub struct Proxy(Arc<Kind>);
+
+#[derive(Debug)]
+enum Kind {
+    ConnectAtUrl(Box<Endpoint>),
+    ConnectAtSocket(String),
+    Konnectivity(String),
+}
+
+impl Proxy {
+    /// HTTP CONNECT at an http or https URL.
+    pub fn connect_at_url(options: Options) -> Result<Proxy, ConfigError> {
+        Ok(Proxy(Arc::new(Kind::ConnectAtUrl(Box::new(Endpoint::new(options)?)))))
+    }
+
+    /// HTTP CONNECT at a Unix socket.
+    pub fn connect_at_socket(socket: &str) -> Proxy {
+        Proxy(Arc::new(Kind::ConnectAtSocket(socket.to_owned())))
+    }
+
+    /// Konnectivity's gRPC protocol at a Unix socket.
+    pub fn konnectivity(socket: &str) -> Proxy {
+        Proxy(Arc::new(Kind::Konnectivity(socket.to_owned())))
+    }
+
+    /// Boxed, because the connection to a proxy is made by the code that calls this.
+    pub(crate) fn tunnel(&self, host: &str, port: u16) -> BoxFuture<'_, Result<Box<dyn Io>, NotConnected>> {
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Box::pin(async move {
+            let opened = self.open(&address).await;
+            opened.map_err(|why| NotConnected(format!("dial tcp {address} through the egress proxy: {why}")))
+        })
+    }
+
+    async fn open(&self, address: &str) -> Result<Box<dyn Io>, String> {
+        let mut stream: Box<dyn Io> = match &*self.0 {
+            Kind::Konnectivity(socket) => return konnectivity::tunnel(socket, address).await,
+            Kind::ConnectAtSocket(socket) => {
+                Box::new(connect_unix(socket).await.map_err(|error| error.to_string())?)
+            }
+            Kind::ConnectAtUrl(proxy) => {
+                proxy.connector.clone().connect(proxy.url.clone()).await.map_err(|error| error.0)?
+            }
+        };
+        let status = ask_to_connect(&mut stream, address).await.map_err(|error| error.to_string())?;
+        match status.split(' ').nth(1) {
+            Some("200") => Ok(stream),
+            _ => Err(format!("the proxy answered {status:?}")),
+        }
+    }
+}
+
+/// Returns the status line of the response.
+async fn ask_to_connect(stream: &mut Box<dyn Io>, address: &str) -> std::io::Result<String> {
+    // The address may come from an object that a client has written.
+    if !address.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(std::io::Error::other("the address has characters that cannot be sent"));
+    }
+    stream.write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    stream.flush().await?;
+    let mut head = Vec::new();
+    // Byte by byte, because what follows the head belongs to the tunnel.
+    while !head.ends_with(b"\r\n\r\n") {
+        if head.len() == HEAD_BYTES_MAX {
+            return Err(std::io::Error::other("the response to CONNECT is too long"));
+        }
+        head.push(stream.read_u8().await?);
+    }
+    Ok(String::from_utf8_lossy(&head).lines().next().unwrap_or_default().to_owned())
+}
