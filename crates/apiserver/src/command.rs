@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use crate::strategy::addresses::Addresses;
 use crate::{
-    Config, ConfigError, Flags, SelfSignedError, ServeError, StartError, TlsError, self_signed,
+    Config, ConfigError, Flags, SelfSignedError, ServeError, StartError, StoreClients, TlsError, self_signed,
     server_config, while_starting,
 };
 
@@ -54,6 +54,8 @@ enum RunError {
     },
     #[error("--etcd-servers: {0}")]
     Store(#[from] wire::ConnectError),
+    #[error("--etcd-servers-overrides: {0}")]
+    Override(#[source] wire::ConnectError),
     #[error("cannot listen on {address}: {source}")]
     Listen {
         address: SocketAddr,
@@ -131,11 +133,16 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
     let service = Addresses::new(&config).map_err(ConfigError::Usage)?.first();
     self_signed::ensure(&config, Some(service.into()))?;
     let tls = server_config(&config)?;
-    let store = wire::Client::new(wire::Transport::connect(
-        &config.etcd_servers,
-        store_tls(&config)?,
-        STORE_CALL_TIMEOUT,
-    )?);
+    let store_tls = store_tls(&config)?;
+    let connect = |servers: &[String]| {
+        wire::Transport::connect(servers, store_tls.clone(), STORE_CALL_TIMEOUT).map(wire::Client::new)
+    };
+    let overrides =
+        config.etcd_overrides.iter().map(|store| connect(&store.servers).map_err(RunError::Override));
+    let stores = StoreClients {
+        main: connect(&config.etcd_servers)?,
+        overrides: overrides.collect::<Result<_, _>>()?,
+    };
     let address = SocketAddr::new(config.bind_address, config.secure_port);
     let listener = listen(address, config.serving.port_sharing)
         .map_err(|source| RunError::Listen { address, source })?;
@@ -143,7 +150,7 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
     let _signals = supervise::cancel_on_signal(stop.clone()).map_err(RunError::Signals)?;
     let stopped = CancellationToken::new();
     info!(servers = config.etcd_servers.join(","), "waiting for the store");
-    let starting = crate::start(config, store, stopped.clone());
+    let starting = crate::start_with_stores(config, stores, stopped.clone());
     let server = tokio::select! {
         server = while_starting(&listener, &tls, starting) => server?,
         () = stop.cancelled() => {

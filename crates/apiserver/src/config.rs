@@ -3,6 +3,7 @@
 //! Not here: the names of the flags (`flags.rs`).
 
 mod audit;
+mod overrides;
 mod own_address;
 mod serving;
 
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use audit::{AuditConfig, AuditRotation, AuditWebhookConfig};
+pub use overrides::StoreOverride;
 pub use serving::{NamedKeyPair, ServingConfig};
 
 use crate::{Egress, FeatureGates, RuntimeConfig};
@@ -76,6 +78,10 @@ pub struct Config {
     pub proxy_client_key_file: Option<PathBuf>,
     pub cors_allowed_origins: Vec<String>,
     pub etcd_servers: Vec<String>,
+    /// Each needs a client in `start_with_stores`.
+    pub etcd_overrides: Vec<StoreOverride>,
+    /// Write built-in kinds as protobuf instead of JSON.
+    pub stores_protobuf: bool,
     pub etcd_cafile: Option<PathBuf>,
     pub etcd_certfile: Option<PathBuf>,
     pub etcd_keyfile: Option<PathBuf>,
@@ -295,6 +301,8 @@ impl Default for Config {
             proxy_client_key_file: None,
             cors_allowed_origins: Vec::new(),
             etcd_servers: Vec::new(),
+            etcd_overrides: Vec::new(),
+            stores_protobuf: false,
             etcd_cafile: None,
             etcd_certfile: None,
             etcd_keyfile: None,

@@ -1,4 +1,4 @@
-//! The single watch on the store from which all state of this server is derived.
+//! The single watch on a store, from which this server derives all that it knows of the store's objects.
 //!
 //! Invariants: changes are applied in the order of revisions, those of one revision together. `revision()` increases
 //! only after the cache and every `Reader` have processed them. An interrupted watch resumes after the last processed
@@ -64,6 +64,8 @@ pub(crate) trait Reader: Send + Sync {
 
 pub(crate) struct Feed {
     storage: Storage,
+    /// The store's number in the cache. Keys of resources that are in other stores are ignored.
+    store: usize,
     cache: Arc<WatchCache>,
     readers: Vec<Arc<dyn Reader>>,
     revision: watch::Sender<i64>,
@@ -102,9 +104,15 @@ impl Drop for Waiter<'_> {
 type Batch = BTreeMap<Text, Vec<ItemChange>>;
 
 impl Feed {
-    pub(crate) fn new(storage: Storage, cache: Arc<WatchCache>, readers: Vec<Arc<dyn Reader>>) -> Arc<Feed> {
+    pub(crate) fn new(
+        storage: Storage,
+        store: usize,
+        cache: Arc<WatchCache>,
+        readers: Vec<Arc<dyn Reader>>,
+    ) -> Arc<Feed> {
         Arc::new(Feed {
             storage,
+            store,
             cache,
             readers,
             revision: watch::Sender::new(0),
@@ -207,6 +215,7 @@ impl Feed {
             ReadError::Compacted => Ended::Stale("the range was compacted while it was read".to_owned()),
             other => Ended::Broken(other.to_string()),
         })?;
+        let _applying = self.cache.lock_for_feed();
         let mut found: HashMap<Text, Objects> = HashMap::new();
         let mut unreadable = BTreeMap::new();
         for (key, stored) in page.rows {
@@ -223,10 +232,10 @@ impl Feed {
                 found.entry(place.prefix).or_default().insert(place.item, record);
             }
         }
-        self.storage.unreadable().replace(unreadable);
+        self.storage.unreadable().replace(unreadable, |key| self.parse(key.as_bytes()).is_some());
         found.keys().for_each(|prefix| drop(self.cache.kind_of(prefix)));
-        self.cache.begin_at(page.revision);
-        for (prefix, kind) in self.cache.kinds() {
+        self.cache.begin_at(self.store, page.revision);
+        for (prefix, kind) in self.cache.kinds().into_iter().filter(|(prefix, _)| self.follows(prefix)) {
             let objects = found.remove(&prefix).unwrap_or_default();
             self.replace(Catalog::builtin().find_storage(&prefix), &kind, objects, page.revision);
         }
@@ -335,6 +344,7 @@ impl Feed {
             }
             return Ok(());
         }
+        let _applying = self.cache.lock_for_feed();
         let mut events = response.events.into_iter().peekable();
         while let Some(event) = events.next() {
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
@@ -405,14 +415,18 @@ impl Feed {
     }
 
     fn publish(&self, revision: i64) {
-        self.cache.advance(revision);
+        self.cache.advance(self.store, revision);
         self.revision.send_replace(revision);
     }
 
-    /// Returns `None` if the key does not belong to an object.
+    /// Returns `None` if the key does not belong to an object of this store.
     fn parse(&self, key: &[u8]) -> Option<Place> {
         let key = std::str::from_utf8(key).ok()?;
-        parse_key(key.strip_prefix(self.storage.root().as_str())?)
+        parse_key(key.strip_prefix(self.storage.root().as_str())?).filter(|place| self.follows(&place.prefix))
+    }
+
+    fn follows(&self, storage_prefix: &str) -> bool {
+        self.cache.store_of(storage_prefix) == self.store
     }
 
     fn report_unreadable(&self, place: &Place) {

@@ -15,6 +15,7 @@ mod monitoring;
 #[cfg(test)]
 mod page;
 mod serving;
+mod store;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -129,33 +130,8 @@ pub struct Flags {
     /// Origins allowed by CORS, as regular expressions
     #[arg(long, value_delimiter = ',')]
     cors_allowed_origins: Vec<String>,
-    /// Client URLs of the store
-    #[arg(long, value_delimiter = ',')]
-    etcd_servers: Vec<String>,
-    /// Authority of the store's certificate
-    #[arg(long)]
-    etcd_cafile: Option<PathBuf>,
-    /// Client certificate for the store
-    #[arg(long)]
-    etcd_certfile: Option<PathBuf>,
-    /// Key of the client certificate for the store
-    #[arg(long)]
-    etcd_keyfile: Option<PathBuf>,
-    /// Prefix of all keys in the store
-    #[arg(long, default_value = "/registry")]
-    etcd_prefix: String,
-    /// How long the health check etcd waits for the store
-    #[arg(long, default_value = "2s", value_parser = go_duration)]
-    etcd_healthcheck_timeout: Duration,
-    /// How long the check etcd-readiness of /readyz waits for the store
-    #[arg(long, default_value = "2s", value_parser = go_duration)]
-    etcd_readycheck_timeout: Duration,
-    /// How often the store's history is compacted; 0 never
-    #[arg(long, default_value = "5m0s", value_parser = go_duration)]
-    etcd_compaction_interval: Duration,
-    /// How long events are kept
-    #[arg(long, default_value = "1h0m0s", value_parser = go_duration)]
-    event_ttl: Duration,
+    #[command(flatten)]
+    store: store::StoreFlags,
     #[command(flatten)]
     api: api::ApiFlags,
     /// Admission plugins to use besides the default ones
@@ -277,15 +253,6 @@ impl Flags {
             proxy_client_cert_file: self.proxy_client_cert_file,
             proxy_client_key_file: self.proxy_client_key_file,
             cors_allowed_origins: self.cors_allowed_origins,
-            etcd_servers: self.etcd_servers,
-            etcd_cafile: self.etcd_cafile,
-            etcd_certfile: self.etcd_certfile,
-            etcd_keyfile: self.etcd_keyfile,
-            etcd_prefix: self.etcd_prefix,
-            etcd_health_timeout: self.etcd_healthcheck_timeout,
-            etcd_readiness_timeout: self.etcd_readycheck_timeout,
-            etcd_compaction_interval: self.etcd_compaction_interval,
-            event_ttl_s: i64::try_from(self.event_ttl.as_secs()).unwrap_or(i64::MAX),
             enable_admission_plugins: self.enable_admission_plugins,
             disable_admission_plugins: self.disable_admission_plugins,
             priority_and_fairness: self.identity.enable_priority_and_fairness.0,
@@ -297,7 +264,7 @@ impl Flags {
             shutdown_delay: self.shutdown_delay_duration,
             ..Config::default()
         };
-        let config = self.api.apply(config, warnings)?;
+        let config = self.api.apply(self.store.apply(config, warnings)?, warnings)?;
         config.validate()?;
         Ok(config)
     }

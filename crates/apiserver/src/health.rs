@@ -3,8 +3,6 @@
 //! Invariant: the response names each failed check; the reason is only in the log.
 //! Not here: the store's own health endpoints.
 
-use std::time::Duration;
-
 use apimachinery::status::Status;
 use http::{Response, StatusCode};
 use tokio::sync::watch;
@@ -12,9 +10,6 @@ use tracing::warn;
 
 use crate::request_info::query_pairs;
 use crate::{ApiServer, Authorized, Body, response};
-
-/// Source: kube-apiserver `--etcd-healthcheck-timeout`.
-const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The stages of the server's life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +34,7 @@ enum Check {
     Ping,
     Log,
     Store,
+    StoreReadiness,
     FeedSynced,
     DefaultObjects,
     Shutdown,
@@ -50,6 +46,7 @@ impl Check {
             Check::Ping => "ping",
             Check::Log => "log",
             Check::Store => "etcd",
+            Check::StoreReadiness => "etcd-readiness",
             Check::FeedSynced => "informer-sync",
             Check::DefaultObjects => "poststarthook/rbac/bootstrap-roles",
             Check::Shutdown => "shutdown",
@@ -59,8 +56,15 @@ impl Check {
 
 const HEALTHZ: &[Check] = &[Check::Ping, Check::Log, Check::Store, Check::DefaultObjects];
 const LIVEZ: &[Check] = HEALTHZ;
-const READYZ: &[Check] =
-    &[Check::Ping, Check::Log, Check::Store, Check::FeedSynced, Check::DefaultObjects, Check::Shutdown];
+const READYZ: &[Check] = &[
+    Check::Ping,
+    Check::Log,
+    Check::Store,
+    Check::StoreReadiness,
+    Check::FeedSynced,
+    Check::DefaultObjects,
+    Check::Shutdown,
+];
 
 impl Health {
     pub(crate) fn set_started(&self) {
@@ -192,12 +196,11 @@ async fn run(server: &ApiServer, check: Check) -> Result<(), String> {
         Check::Ping | Check::Log => Ok(()),
         Check::FeedSynced => {
             server.tasks().check().map_err(|failure| failure.to_string())?;
-            server.registry().feed().check()?;
+            server.registry().check_feeds()?;
             server.registry().check_configuration().map_err(|error| error.to_string())
         }
-        Check::Store => tokio::time::timeout(STORE_TIMEOUT, server.registry().healthy())
-            .await
-            .unwrap_or_else(|_| Err("the store did not answer in time".to_string())),
+        Check::Store => server.registry().healthy(server.config().etcd_health_timeout).await,
+        Check::StoreReadiness => server.registry().healthy(server.config().etcd_readiness_timeout).await,
         Check::DefaultObjects if phase == Phase::Starting => Err("not finished".to_string()),
         Check::Shutdown if phase == Phase::Stopping => Err("process is shutting down".to_string()),
         Check::DefaultObjects | Check::Shutdown => Ok(()),

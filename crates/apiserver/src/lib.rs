@@ -2,7 +2,7 @@
 //!
 //! `chain.rs` processes each request, step by step.
 //! Invariants: no endpoint runs without an `Authorized`, which only `authz.rs` creates. The body is read only after
-//! that. All cached state (objects, RBAC, definitions) comes from one watch on the store and has a known revision.
+//! that. All cached state (objects, RBAC, definitions) comes from one watch on each store and has a known revision.
 //! Not here: the store, the types of the kinds (`apimachinery`), scheduling, controllers.
 
 // Steps of a request; chain.rs has their order.
@@ -80,7 +80,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use config::{
     AuditConfig, AuditRotation, AuditWebhookConfig, AuthorizationConfig, AuthorizationMode, Config,
-    ConfigError, FrontProxyConfig, MetricsConfig, NamedKeyPair, OidcConfig, ServingConfig,
+    ConfigError, FrontProxyConfig, MetricsConfig, NamedKeyPair, OidcConfig, ServingConfig, StoreOverride,
     TokenWebhookConfig, WebhookAuthorizationConfig,
 };
 pub use egress::Egress;
@@ -98,6 +98,12 @@ pub(crate) use request_info::RequestInfo;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
+
+pub struct StoreClients {
+    pub main: wire::Client,
+    /// In the order of `Config::etcd_overrides`.
+    pub overrides: Vec<wire::Client>,
+}
 
 /// A running API server; clones share everything.
 #[derive(Clone)]
@@ -154,13 +160,22 @@ pub fn start(
     store: wire::Client,
     shutdown: CancellationToken,
 ) -> LocalBoxFuture<'static, Result<ApiServer, StartError>> {
+    start_with_stores(config, StoreClients { main: store, overrides: Vec::new() }, shutdown)
+}
+
+/// Like `start`, for a configuration with `etcd_overrides`.
+pub fn start_with_stores(
+    config: Config,
+    stores: StoreClients,
+    shutdown: CancellationToken,
+) -> LocalBoxFuture<'static, Result<ApiServer, StartError>> {
     // Boxed, so that it is compiled once, with this crate.
-    Box::pin(start_unboxed(config, store, shutdown))
+    Box::pin(start_unboxed(config, stores, shutdown))
 }
 
 async fn start_unboxed(
     config: Config,
-    store: wire::Client,
+    stores: StoreClients,
     shutdown: CancellationToken,
 ) -> Result<ApiServer, StartError> {
     let tasks = Tasks::new("API server");
@@ -175,7 +190,7 @@ async fn start_unboxed(
     let fairness = fairness::Fairness::new(&config, &metrics);
     readers.extend(fairness.reader());
     let proxies = proxy::Proxies::new(&config)?;
-    let registry = registry::Registry::start(store, &config, readers, &tasks, shutdown.clone()).await?;
+    let registry = registry::Registry::start(stores, &config, readers, &tasks, shutdown.clone()).await?;
     let server = ApiServer(Arc::new(Inner {
         fairness,
         cors: cors::Cors::new(&config)?,

@@ -10,6 +10,7 @@ mod create;
 mod delete;
 mod ownership;
 mod read;
+mod stores;
 mod unreadable;
 mod update;
 
@@ -30,23 +31,20 @@ pub(crate) use update::{Part, Source, Updated};
 
 use crate::admission::Admission;
 use crate::audit;
-use crate::compaction;
 use crate::definitions::Definitions;
-use crate::feed::{Feed, Reader};
+use crate::feed::Reader;
 use crate::object::Object;
 use crate::options::WriteOptions;
 use crate::proxy::services;
 use crate::record::Encoded;
 use crate::rules::Rules;
 use crate::storage::Storage;
-use crate::store_revision::StoreRevision;
 use crate::strategy::{self, addresses::Addresses};
 use crate::watch_cache::{KindCache, WatchCache};
-use crate::{ApiServer, Config, ConfigError, StartError, User};
+use crate::{ApiServer, Config, ConfigError, StartError, StoreClients, User};
 
 /// How long a read waits for a revision that this server has not processed. Source: upstream cacher `blockTimeout`.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// A write is answered after this time even if the feed is behind.
 const HEED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Attempts of one write if others write concurrently, within the deadline of the request.
@@ -57,9 +55,9 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Registry {
     storage: Storage,
     cache: Arc<WatchCache>,
-    feed: Arc<Feed>,
+    /// The main one first.
+    stores: Vec<stores::Store>,
     definitions: Arc<Definitions>,
-    store_revision: StoreRevision,
     admission: Admission,
     addresses: Addresses,
     rules: Rules,
@@ -135,7 +133,7 @@ impl Write<'_> {
 impl Registry {
     /// Returns after all objects in the store were read.
     pub(crate) async fn start(
-        store: wire::Client,
+        clients: StoreClients,
         config: &Config,
         mut readers: Vec<Arc<dyn Reader>>,
         tasks: &Tasks,
@@ -143,34 +141,16 @@ impl Registry {
     ) -> Result<Registry, StartError> {
         let admission = Admission::new(config).map_err(ConfigError::Usage)?;
         let addresses = Addresses::new(config).map_err(StartError::Store)?;
-        let storage = Storage::new(store, &config.etcd_prefix).encrypted(config);
-        let storage = storage.map_err(|why| StartError::Config(ConfigError::Usage(why)))?;
-        let cache = Arc::new(WatchCache::new());
         let definitions = Arc::new(Definitions::new());
         readers.push(definitions.clone());
         readers.extend(admission.readers());
-        let feed = Feed::new(storage.clone(), cache.clone(), readers);
-        let mut synced = feed.subscribe();
-        tasks.spawn_until("feed", &shutdown, feed.clone().run(shutdown.clone()));
-        let (compacted, interval, stop) =
-            (storage.clone(), config.etcd_compaction_interval, shutdown.clone());
-        tasks.spawn_restarting("compaction", move || {
-            compaction::run(compacted.clone(), interval, stop.clone())
-        });
-        tokio::select! {
-            () = shutdown.cancelled() => return Err(StartError::Stopped),
-            failure = tasks.failed() => return Err(StartError::Store(failure.to_string())),
-            synced = synced.wait_for(|revision| *revision > 0) => {
-                synced.map_err(|_| StartError::Stopped)?;
-            }
-        }
+        let (storage, cache, stores) = stores::start(clients, config, readers, tasks, &shutdown).await?;
         Ok(Registry {
-            store_revision: StoreRevision::start(storage.clone(), tasks, shutdown),
             webhooks: Webhooks::new(services::resolver(cache.clone()))
                 .through(config.egress.cluster.clone(), config.egress.control_plane.clone()),
             storage,
             cache,
-            feed,
+            stores,
             definitions,
             admission,
             addresses,
@@ -178,10 +158,6 @@ impl Registry {
             event_ttl_s: config.event_ttl_s,
             watch_life_min: config.min_request_timeout,
         })
-    }
-
-    pub(crate) fn feed(&self) -> &Arc<Feed> {
-        &self.feed
     }
 
     pub(crate) fn cache(&self) -> &Arc<WatchCache> {
@@ -217,20 +193,6 @@ impl Registry {
 
     pub(crate) fn watch_life_min(&self) -> Duration {
         self.watch_life_min
-    }
-
-    /// The store's current revision, by a linearizable read that several callers may share.
-    pub(crate) async fn store_revision(&self) -> Result<i64, Status> {
-        Ok(self.store_revision.read().await?)
-    }
-
-    /// Whether the store answers a linearizable read.
-    pub(crate) async fn healthy(&self) -> Result<(), String> {
-        match tokio::time::timeout(HEALTH_TIMEOUT, self.storage.revision()).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("the store did not answer in time".to_owned()),
-        }
     }
 
     /// The cache of a stored kind. All served kinds that are stored have one.
@@ -283,14 +245,21 @@ impl Registry {
     /// So the client's next request is checked against it.
     async fn heed(&self, write: &Write<'_>, revision: i64) {
         if strategy::bounds_others(write.stored()) && !write.is_own() {
-            self.feed.wait(revision, write.deadline.min(Instant::now() + HEED_TIMEOUT)).await;
+            self.store_of(write.stored())
+                .feed
+                .wait(revision, write.deadline.min(Instant::now() + HEED_TIMEOUT))
+                .await;
         }
     }
 
     /// Lifetime in seconds, for kinds that expire.
     fn ttl_s(&self, stored: &Resource) -> Option<i64> {
-        (stored.group.is_empty() && stored.plural == "events").then_some(self.event_ttl_s)
+        ttl_s(stored, self.event_ttl_s)
     }
+}
+
+fn ttl_s(stored: &Resource, event_ttl_s: i64) -> Option<i64> {
+    (stored.group.is_empty() && stored.plural == "events").then_some(event_ttl_s)
 }
 
 /// `namespace/name`, or `name` for cluster-scoped objects.

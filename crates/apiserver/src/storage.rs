@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A key is written only if its `mod_revision` is the expected one, so no update is lost.
-//! - Writes that belong together (`ExtraOp`) are in one transaction.
+//! - Writes that belong together (`ExtraOp`) are in one transaction, if they are in one store (storage/overrides.rs).
 //! - Reads without a revision are linearizable.
 //! - `WriteError::OutcomeUnknown` means that a write may or may not have happened; no other error does.
 //! - Keys have upstream's layout `/registry/<storage prefix>/[namespace/]name`.
@@ -10,6 +10,8 @@
 //! Not here: the values (object.rs), watching (feed.rs), encryption (storage/sealed.rs).
 
 mod errors;
+mod format;
+mod overrides;
 mod sealed;
 mod unreadable;
 
@@ -54,7 +56,7 @@ pub(crate) struct Stored {
 }
 
 /// An operation on another key in the same transaction.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum ExtraOp {
     /// The key must not exist.
     Create { key: String, value: Bytes },
@@ -69,6 +71,16 @@ pub(crate) enum ExtraOp {
 }
 
 impl ExtraOp {
+    fn key(&self) -> &str {
+        match self {
+            ExtraOp::Create { key, .. }
+            | ExtraOp::Delete { key, .. }
+            | ExtraOp::Replace { key, .. }
+            | ExtraOp::Exists { key }
+            | ExtraOp::Empty { prefix: key } => key,
+        }
+    }
+
     fn compare(&self) -> pb::Compare {
         match self {
             ExtraOp::Create { key, .. } => unchanged_since(key, 0),
@@ -127,6 +139,9 @@ pub(crate) struct Storage {
     lease: Arc<Mutex<Option<SharedLease>>>,
     encryption: Option<Arc<Encryption>>,
     unreadable: Arc<Unreadable>,
+    writes_protobuf: bool,
+    /// Prefixes of keys that are in other stores.
+    overrides: Arc<Vec<(String, Storage)>>,
 }
 
 /// The lease for new events.
@@ -141,7 +156,15 @@ struct SharedLease {
 impl Storage {
     pub(crate) fn new(client: wire::Client, prefix: &str) -> Storage {
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        Storage { client, prefix, lease: Arc::default(), encryption: None, unreadable: Arc::default() }
+        Storage {
+            client,
+            prefix,
+            lease: Arc::default(),
+            encryption: None,
+            unreadable: Arc::default(),
+            writes_protobuf: false,
+            overrides: Arc::default(),
+        }
     }
 
     /// `/registry/`, the prefix of all keys.
@@ -171,7 +194,7 @@ impl Storage {
     pub(crate) async fn modified_at(&self, key: &str) -> Result<Option<i64>, ReadError> {
         let request =
             pb::RangeRequest { key: Bytes::from(key.to_owned()), keys_only: true, ..Default::default() };
-        Ok(self.range(request).await?.rows.first().map(|(_, stored)| stored.revision))
+        Ok(self.of(key).range(request).await?.rows.first().map(|(_, stored)| stored.revision))
     }
 
     /// The store's current revision, by a linearizable read without objects.
@@ -187,7 +210,7 @@ impl Storage {
     /// The current value of a key (linearizable), and the store's revision.
     pub(crate) async fn get(&self, key: &str) -> Result<(Option<Stored>, i64), ReadError> {
         let request = pb::RangeRequest { key: Bytes::from(key.to_owned()), limit: 1, ..Default::default() };
-        let page = self.opened(self.range(request).await?).await?;
+        let page = self.opened(self.of(key).range(request).await?).await?;
         Ok((page.rows.into_iter().next().map(|(_, stored)| stored), page.revision))
     }
 
@@ -210,7 +233,7 @@ impl Storage {
 
     /// All rows under `prefix` at one revision, read in pages.
     pub(crate) async fn list(&self, prefix: &str, revision: i64) -> Result<Page, ReadError> {
-        self.opened(self.sealed_list(prefix, revision).await?).await
+        self.opened(self.of(prefix).sealed_list(prefix, revision).await?).await
     }
 
     async fn sealed_list(&self, prefix: &str, revision: i64) -> Result<Page, ReadError> {
@@ -250,8 +273,8 @@ impl Storage {
         extra: &[ExtraOp],
         deadline: Instant,
     ) -> Result<Created, WriteError> {
-        let (value, lease) = (self.sealed(key, value).await?, self.lease_for(ttl_s).await?);
-        match self.swap(key, 0, put(key, value, lease), extra, deadline).await? {
+        let (value, lease) = (self.sealed(key, value).await?, self.of(key).lease_for(ttl_s).await?);
+        match self.swap_in_store(key, 0, put(key, value, lease), extra, deadline).await? {
             Swapped::At(revision) => Ok(Created::At(revision)),
             Swapped::Changed(_) => Ok(Created::Exists),
             Swapped::Conflict => Ok(Created::Conflict),
@@ -268,8 +291,8 @@ impl Storage {
         extra: &[ExtraOp],
         deadline: Instant,
     ) -> Result<Swapped, WriteError> {
-        let (value, lease) = (self.sealed(key, value).await?, self.lease_for(ttl_s).await?);
-        self.swap(key, expected, put(key, value, lease), extra, deadline).await
+        let (value, lease) = (self.sealed(key, value).await?, self.of(key).lease_for(ttl_s).await?);
+        self.swap_in_store(key, expected, put(key, value, lease), extra, deadline).await
     }
 
     /// Deletes the value that was written at `expected`.
@@ -280,26 +303,24 @@ impl Storage {
         extra: &[ExtraOp],
         deadline: Instant,
     ) -> Result<Swapped, WriteError> {
-        self.swap(key, expected, delete(key), extra, deadline).await
+        self.swap_in_store(key, expected, delete(key), extra, deadline).await
     }
 
     /// Several operations that are executed only if all their conditions hold; returns `false` if one failed. An empty
-    /// list succeeds.
+    /// list succeeds. All keys must be in the same store.
     pub(crate) async fn write_all(
         &self,
         operations: &[ExtraOp],
         deadline: Instant,
     ) -> Result<bool, WriteError> {
-        if operations.is_empty() {
-            return Ok(true);
-        }
+        let Some(first) = operations.first() else { return Ok(true) };
         let writes = self.writes_of(operations).await?.into_iter();
         let request = pb::TxnRequest {
             compare: operations.iter().map(ExtraOp::compare).collect(),
             success: writes.map(|request| pb::RequestOp { request: Some(request) }).collect(),
             failure: Vec::new(),
         };
-        Ok(self.transact(request, deadline).await?.succeeded)
+        Ok(self.of(first.key()).transact(request, deadline).await?.succeeded)
     }
 
     /// The encrypted writes of extra operations.

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use apimachinery::kinds::{self, Resource, Text};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::object::Object;
@@ -83,24 +83,46 @@ fn is_stored(resource: &Resource) -> bool {
 pub(crate) struct WatchCache {
     /// By storage prefix. Custom kinds are added with their first object or request.
     kinds: RwLock<HashMap<Text, Arc<KindCache>>>,
-    /// Every change up to here has been applied.
-    revision: AtomicI64,
+    /// By store, the main one first: every change up to here has been applied.
+    revisions: Vec<AtomicI64>,
+    /// Storage prefixes that are not in the main store, with the number of theirs.
+    overrides: Vec<(Text, usize)>,
+    applying: Mutex<()>,
     /// A prefix without a cache has had no objects since this revision.
     complete_since: AtomicI64,
     frames: frames::Frames,
 }
 
 impl WatchCache {
-    /// Creates an empty cache for each stored kind.
+    #[cfg(test)]
     pub(crate) fn new() -> WatchCache {
-        let mut kinds = HashMap::new();
-        for resource in kinds::resources().iter().filter(|resource| is_stored(resource)) {
-            kinds
-                .entry(resource.storage_prefix.clone())
-                .or_insert_with(|| Arc::new(KindCache::new(i64::MAX)));
-        }
-        let (revision, complete_since) = (AtomicI64::new(0), AtomicI64::new(i64::MAX));
-        WatchCache { kinds: RwLock::new(kinds), revision, complete_since, frames: frames::Frames::default() }
+        WatchCache::with_stores(1, &[])
+    }
+
+    /// Creates an empty cache for each stored kind. `placed` are the resources of other stores than number 0.
+    pub(crate) fn with_stores(count: usize, placed: &[(&Arc<Resource>, usize)]) -> WatchCache {
+        let cache = WatchCache {
+            kinds: RwLock::default(),
+            revisions: (0..count).map(|_| AtomicI64::new(0)).collect(),
+            overrides: placed
+                .iter()
+                .map(|(resource, store)| (resource.storage_prefix.clone(), *store))
+                .collect(),
+            applying: Mutex::default(),
+            complete_since: AtomicI64::new(i64::MAX),
+            frames: frames::Frames::default(),
+        };
+        kinds::resources().iter().for_each(|resource| drop(cache.kind(resource)));
+        cache
+    }
+
+    pub(crate) fn store_of(&self, storage_prefix: &str) -> usize {
+        self.overrides.iter().find(|(prefix, _)| prefix == storage_prefix).map_or(0, |(_, store)| *store)
+    }
+
+    /// Feeds apply their changes one at a time, so that no reader sees half of a revision.
+    pub(crate) fn lock_for_feed(&self) -> MutexGuard<'_, ()> {
+        self.applying.lock()
     }
 
     pub(crate) fn frames(&self) -> &frames::Frames {
@@ -117,7 +139,10 @@ impl WatchCache {
             return kind.clone();
         }
         let mut kinds = self.kinds.write();
-        let new = || Arc::new(KindCache::new(self.complete_since.load(Ordering::Acquire)));
+        let new = || {
+            let empty = KindCache::new(self.complete_since.load(Ordering::Acquire));
+            Arc::new(KindCache { store: self.store_of(storage_prefix), ..empty })
+        };
         kinds.entry(storage_prefix.clone()).or_insert_with(new).clone()
     }
 
@@ -126,8 +151,11 @@ impl WatchCache {
     }
 
     /// Called by the feed after it has read the whole state at `revision`.
-    pub(crate) fn begin_at(&self, revision: i64) {
-        self.complete_since.store(revision, Ordering::Release);
+    pub(crate) fn begin_at(&self, store: usize, revision: i64) {
+        // Kinds that are added later are custom ones, which are all in the main store.
+        if store == 0 {
+            self.complete_since.store(revision, Ordering::Release);
+        }
         self.frames.clear();
     }
 
@@ -136,30 +164,31 @@ impl WatchCache {
         let mut kinds = self.kinds.write();
         if kinds.get(storage_prefix).is_some_and(|kind| kind.objects().is_empty()) {
             kinds.remove(storage_prefix);
-            self.complete_since.fetch_max(self.revision(), Ordering::AcqRel);
+            self.complete_since.fetch_max(self.revisions[0].load(Ordering::Acquire), Ordering::AcqRel);
         }
     }
 
-    pub(crate) fn revision(&self) -> i64 {
-        self.revision.load(Ordering::Acquire)
+    /// Every change in the store of `kind` up to this revision has been applied.
+    pub(crate) fn revision(&self, kind: &KindCache) -> i64 {
+        self.revisions[kind.store].load(Ordering::Acquire)
     }
 
     /// Called by the feed after all changes up to `revision` have been applied.
-    pub(crate) fn advance(&self, revision: i64) {
-        self.revision.store(revision, Ordering::Release);
+    pub(crate) fn advance(&self, store: usize, revision: i64) {
+        self.revisions[store].store(revision, Ordering::Release);
     }
 
     pub(crate) fn snapshot(&self, kind: &KindCache) -> Snapshot {
         // Read before the state, which therefore includes all changes up to this revision and possibly later ones of
         // this resource.
-        let applied = self.revision();
+        let applied = self.revision(kind);
         let state = kind.state.read();
         Snapshot { objects: state.objects.clone(), revision: applied.max(state.revision) }
     }
 
     /// The current state, and a cursor that continues directly after it.
     pub(crate) fn snapshot_and_watch(&self, kind: &Arc<KindCache>) -> (Snapshot, Cursor) {
-        let applied = self.revision();
+        let applied = self.revision(kind);
         let state = kind.state.read();
         let snapshot = Snapshot { objects: state.objects.clone(), revision: applied.max(state.revision) };
         let next = state.first + state.history.len() as u64;
@@ -171,7 +200,7 @@ impl WatchCache {
 
     /// The state at `revision`.
     pub(crate) fn snapshot_at(&self, kind: &KindCache, revision: i64) -> Result<Snapshot, TooOld> {
-        let applied = self.revision();
+        let applied = self.revision(kind);
         let (mut objects, undone) = {
             let state = kind.state.read();
             if revision >= state.revision && applied.max(state.revision) >= revision {
@@ -200,6 +229,7 @@ impl WatchCache {
 
 /// The cache of one resource.
 pub(crate) struct KindCache {
+    store: usize,
     state: RwLock<State>,
     wakes: wakes::Wakes,
     /// Watchers of the pods of one node wait here instead.
@@ -246,6 +276,7 @@ impl KindCache {
             pinned: VecDeque::new(),
         };
         KindCache {
+            store: 0,
             state: RwLock::new(state),
             wakes: wakes::Wakes::new(),
             by_node: ByNode::default(),
@@ -379,6 +410,10 @@ impl Cursor {
             // The cache lives as long as the server, whose end is signalled by the shutdown token.
             std::future::pending::<()>().await;
         }
+    }
+
+    pub(crate) fn kind(&self) -> &KindCache {
+        &self.kind
     }
 
     /// All events up to here were delivered or skipped.

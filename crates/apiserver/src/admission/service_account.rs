@@ -112,7 +112,9 @@ async fn account(
         return Ok(account);
     }
     if name == DEFAULT {
-        let mut moved = registry.feed().subscribe();
+        let accounts =
+            apimachinery::kinds::find("", "v1", "serviceaccounts").ok_or_else(Status::no_such_resource)?;
+        let mut moved = registry.store_of(accounts).feed.subscribe();
         let appears = async {
             loop {
                 let account = registry.core_object("serviceaccounts", &item);

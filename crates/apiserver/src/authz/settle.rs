@@ -29,7 +29,8 @@ impl Settle {
         let deadline = Instant::now() + Duration::from_millis(SETTLE_MS_MAX);
         let settled = async {
             let revision = self.revision(registry).await?;
-            registry.feed().wait(revision, deadline).await.then_some(())
+            registry.main_store().feed.wait(revision, deadline).await.then_some(())?;
+            registry.settle_overrides(deadline).await
         };
         matches!(tokio::time::timeout_at(deadline, settled).await, Ok(Some(())))
     }
@@ -43,7 +44,7 @@ impl Settle {
             return Some(answered.1);
         }
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let revision = registry.store_revision().await.ok()?;
+        let revision = registry.main_store().revision().await.ok()?;
         *answered = (number, revision);
         Some(revision)
     }

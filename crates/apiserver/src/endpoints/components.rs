@@ -59,7 +59,7 @@ fn warned(mut response: Response<Body>) -> Result<Response<Body>, Status> {
 async fn components(server: &ApiServer) -> Vec<Arc<Object>> {
     let mut all: Vec<Arc<Object>> =
         ELECTED.iter().map(|(name, leases)| component(name, elected(server, leases))).collect();
-    all.push(component("etcd-0", server.registry().healthy().await));
+    all.push(component("etcd-0", server.registry().healthy(server.config().etcd_health_timeout).await));
     all
 }
 

@@ -150,16 +150,26 @@ async fn begin(
     deadline: Instant,
 ) -> Result<(Option<Snapshot>, Cursor), Status> {
     let registry = call.server.registry();
-    let kind = registry.kind(call.resource.stored())?;
+    let stored = call.resource.stored();
+    let (kind, store) = (registry.kind(stored)?, registry.store_of(stored));
     match options.freshness {
         Freshness::Consistent => {
-            let revision = registry.store_revision().await?;
-            registry.catch_up(revision, deadline).await?;
+            let revision = store.revision().await?;
+            registry.catch_up(stored, revision, deadline).await?;
         }
         Freshness::NotOlderThan(revision) | Freshness::Exact(revision) if options.initial_events => {
-            registry.catch_up(revision, deadline).await?;
+            registry.catch_up(stored, revision, deadline).await?;
         }
         Freshness::NotOlderThan(revision) | Freshness::Exact(revision) => {
+            // The revision may be one of the main store, from before the resource got its own.
+            if !registry.is_in_main_store(stored)
+                && revision > store.feed.revision()
+                && revision > store.revision().await?
+            {
+                return Err(Status::expired(format!(
+                    "resource version {revision} is not one of this resource's store"
+                )));
+            }
             let cursor = kind.watch_from(revision).map_err(|too_old| {
                 Status::too_old_resource_version(revision.unsigned_abs(), too_old.oldest.unsigned_abs())
             });
@@ -240,7 +250,7 @@ impl Watcher {
         }
         loop {
             // Read before the events, which therefore include all events up to this revision.
-            let applied = self.cache.revision();
+            let applied = self.cache.revision(self.cursor.kind());
             let events = match self.cursor.read(EVENTS_AT_ONCE) {
                 Ok(events) => events,
                 Err(too_old) => {

@@ -111,7 +111,9 @@ pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let answer = call.answer(false)?;
     let options = delete_options(&mut call).await?;
     let write = call.write(WriteOptions::of_delete(&options));
-    if options.ignores_read_error {
+    if options.ignores_read_error
+        && call.server.config().feature_gates.is_on("AllowUnsafeMalformedObjectDeletion")
+    {
         call.request.notes().annotate("apiserver.k8s.io/unsafe-delete-ignore-read-error", "");
         authorize_unsafe_delete(&call).await?;
         rarely(call.server.registry().delete_unreadable(&write, &call.name)).await?;

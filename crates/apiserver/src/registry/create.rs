@@ -65,7 +65,7 @@ impl Registry {
             let stored = self.create_stored(write, value, &last_name, &extra).await?;
             match &stored {
                 Stored::Object(object) => {
-                    charge.paid(object.revision());
+                    self.record_charge(write.stored(), charge, object.revision());
                     self.heed(write, object.revision()).await;
                 }
                 Stored::Exists | Stored::Conflict => charge.failed(),
@@ -90,9 +90,13 @@ impl Registry {
     }
 
     /// Creates objects that the server needs, as many per transaction as the store allows. Returns `false` if one of
-    /// them existed; then the other objects of its transaction were not written.
+    /// them existed; then the other objects of its transaction were not written. The same if one belongs to
+    /// another store than the main one.
     pub(crate) async fn create_together(&self, objects: Vec<(Write<'_>, Value)>) -> Result<bool, Status> {
         let deadline = Instant::now() + SERVER_TIMEOUT;
+        if !objects.iter().all(|(write, _)| self.is_in_main_store(write.stored())) {
+            return Ok(false);
+        }
         let (mut batches, mut together) = (Vec::new(), Vec::new());
         for (write, mut value) in objects {
             begin(&write, &mut value);

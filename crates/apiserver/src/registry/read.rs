@@ -40,11 +40,14 @@ impl Registry {
         let is_cached = match freshness {
             Freshness::Consistent | Freshness::Exact(_) => {
                 // Concurrent requests share one read of the store.
-                let revision = self.store_revision().await?;
-                self.feed.wait(revision, deadline.min(Instant::now() + LAG_MAX)).await
+                let store = self.store_of(resource);
+                let revision = store.revision().await?;
+                store.feed.wait(revision, deadline.min(Instant::now() + LAG_MAX)).await
             }
             Freshness::Any => true,
-            Freshness::NotOlderThan(revision) => self.catch_up(revision, deadline).await.map(|()| true)?,
+            Freshness::NotOlderThan(revision) => {
+                self.catch_up(resource, revision, deadline).await.map(|()| true)?
+            }
         };
         if !is_cached {
             return Ok(self.fetch(resource, item).await?.0);
@@ -112,21 +115,28 @@ impl Registry {
         Ok(Arc::new(storage::decode(self.storage.key(stored, item).as_bytes(), builtin, found)?))
     }
 
-    /// Waits a short time until this server has processed `revision`.
-    pub(crate) async fn catch_up(&self, revision: i64, deadline: Instant) -> Result<(), Status> {
+    /// Waits a short time until this server has processed `revision` of the store of `stored`.
+    pub(crate) async fn catch_up(
+        &self,
+        stored: &Resource,
+        revision: i64,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let feed = &self.store_of(stored).feed;
         let deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
-        if self.feed.wait(revision, deadline).await {
+        if feed.wait(revision, deadline).await {
             return Ok(());
         }
-        let current = self.feed.revision();
+        let current = feed.revision();
         Err(Status::too_large_resource_version(revision.unsigned_abs(), current.unsigned_abs(), 1))
     }
 
     /// A state that includes everything acknowledged before the call.
     pub(crate) async fn consistent(&self, stored: &Resource, deadline: Instant) -> Result<Snapshot, Status> {
-        let revision = self.store_revision().await?;
+        let store = self.store_of(stored);
+        let revision = store.revision().await?;
         let kind = self.kind(stored)?;
-        if self.feed.wait(revision, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await {
+        if store.feed.wait(revision, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await {
             return Ok(self.cache.snapshot(&kind));
         }
         // The feed is behind, so the state is read from the store.
@@ -179,7 +189,7 @@ impl Registry {
             Freshness::Consistent => self.consistent(stored, deadline).await,
             Freshness::Any => Ok(self.cache.snapshot(&*self.kind(stored)?)),
             Freshness::NotOlderThan(revision) => {
-                self.catch_up(revision, deadline).await?;
+                self.catch_up(stored, revision, deadline).await?;
                 Ok(self.cache.snapshot(&*self.kind(stored)?))
             }
             Freshness::Exact(revision) => self.exact(stored, revision, deadline).await,
@@ -188,7 +198,7 @@ impl Registry {
 
     /// The state at one revision: from the history if possible, otherwise from the store.
     async fn exact(&self, stored: &Resource, revision: i64, deadline: Instant) -> Result<Snapshot, Status> {
-        self.catch_up(revision, deadline).await?;
+        self.catch_up(stored, revision, deadline).await?;
         if let Ok(snapshot) = self.cache.snapshot_at(&*self.kind(stored)?, revision) {
             return Ok(snapshot);
         }

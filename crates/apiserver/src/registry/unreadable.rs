@@ -73,7 +73,7 @@ impl Registry {
             let delete = [ExtraOp::Delete { key: key.clone(), expected }];
             if self.storage.write_all(&delete, write.deadline).await? {
                 // The client's next request must not fail for this object.
-                return self.catch_up(self.store_revision().await?, write.deadline).await;
+                return self.catch_up(stored, self.store_of(stored).revision().await?, write.deadline).await;
             }
         }
         Err(Status::modified(group_resource(write.resource), name))

@@ -136,7 +136,7 @@ impl Registry {
                     self.storage.update(&key, old.revision(), text, ttl_s, extra, write.deadline).await?;
                 if let Swapped::At(revision) = swapped {
                     let object = announced.written(revision);
-                    charge.paid(revision);
+                    self.record_charge(stored, charge, revision);
                     self.heed(write, revision).await;
                     return Ok(Ok(object));
                 }

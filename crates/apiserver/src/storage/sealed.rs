@@ -37,6 +37,7 @@ impl Storage {
     }
 
     pub(super) async fn sealed(&self, key: &str, value: Bytes) -> Result<Bytes, WriteError> {
+        let value = self.formatted(value);
         match &self.encryption {
             None => Ok(value),
             Some(encryption) => rarely(encryption.seal(key, value)).await.map_err(WriteError::Refused),

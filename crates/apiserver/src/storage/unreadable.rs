@@ -65,12 +65,14 @@ impl Unreadable {
         }
     }
 
-    pub(crate) fn replace(&self, all: BTreeMap<String, Damage>) {
+    /// `all` replaces the keys of one store, which `is_of_store` tells.
+    pub(crate) fn replace(&self, all: BTreeMap<String, Damage>, is_of_store: impl Fn(&str) -> bool) {
         let mut known = self.0.write();
         for (_, damage) in all.iter().filter(|(key, _)| !known.contains_key(*key)) {
             error!(error = %damage, "a stored object is unreadable");
         }
-        *known = all;
+        known.retain(|key, _| !is_of_store(key));
+        known.extend(all);
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Damage> {

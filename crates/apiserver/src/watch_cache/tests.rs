@@ -12,19 +12,19 @@ fn cache() -> (WatchCache, Arc<KindCache>) {
     let cache = WatchCache::new();
     let kind = cache.kind_of(&Text::Borrowed("pods"));
     kind.reset(Objects::new(), 10);
-    cache.advance(10);
+    cache.advance(0, 10);
     (cache, kind)
 }
 
 fn put(cache: &WatchCache, kind: &KindCache, name: &str, revision: i64) {
     let new = record(name, revision);
     kind.apply(vec![ItemChange { item: Arc::from(name), old: kind.record(name), new }], revision);
-    cache.advance(revision);
+    cache.advance(0, revision);
 }
 
 fn delete(cache: &WatchCache, kind: &KindCache, name: &str, revision: i64) {
     kind.apply(vec![ItemChange { item: Arc::from(name), old: kind.record(name), new: None }], revision);
-    cache.advance(revision);
+    cache.advance(0, revision);
 }
 
 fn names(snapshot: &Snapshot) -> Vec<String> {
@@ -118,9 +118,9 @@ fn a_reset_ends_every_cursor() {
 #[test]
 fn a_kind_that_appears_later_knows_what_happened_since_the_state_was_read() {
     let (cache, _) = cache();
-    cache.begin_at(10);
+    cache.begin_at(0, 10);
     let prefix = Text::Borrowed("example.com/widgets");
-    cache.advance(15);
+    cache.advance(0, 15);
     let kind = cache.kind_of(&prefix);
     assert!(kind.watch_from(9).is_err() && kind.watch_from(10).is_ok());
     put(&cache, &kind, "a/x", 16);

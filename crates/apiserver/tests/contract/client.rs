@@ -44,6 +44,14 @@ pub(crate) async fn start_on(etcd: FakeEtcd) -> Server {
 }
 
 pub(crate) async fn start_with(etcd: FakeEtcd, config: Config) -> Server {
+    start_with_stores(etcd, Vec::new(), config).await
+}
+
+pub(crate) async fn start_with_stores(
+    etcd: FakeEtcd,
+    overrides: Vec<wire::Client>,
+    config: Config,
+) -> Server {
     let stop = CancellationToken::new();
     let config = Config {
         authorization: AuthorizationConfig {
@@ -52,7 +60,8 @@ pub(crate) async fn start_with(etcd: FakeEtcd, config: Config) -> Server {
         },
         ..config
     };
-    let api = apiserver::start(config, etcd.client(), stop.clone()).await.unwrap();
+    let stores = apiserver::StoreClients { main: etcd.client(), overrides };
+    let api = apiserver::start_with_stores(config, stores, stop.clone()).await.unwrap();
     // Waits for objects that are written after the start, because tests count writes.
     api.described().await;
     Server { api, etcd, _stop: stop.drop_guard() }

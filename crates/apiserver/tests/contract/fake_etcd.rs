@@ -42,6 +42,8 @@ pub(crate) struct Faults {
     pub(crate) lose_next_answer: bool,
     /// While set, watches are interrupted and refused.
     pub(crate) cut_watches: bool,
+    /// While set, each read waits for a moment.
+    pub(crate) slow_reads: bool,
 }
 
 type Rows = BTreeMap<Bytes, KeyValue>;
@@ -211,6 +213,10 @@ impl State {
 #[tonic::async_trait]
 impl Kv for FakeEtcd {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        let is_slow = self.state.lock().unwrap().faults.slow_reads;
+        if is_slow {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
         let answer = self.state.lock().unwrap().range(&request.into_inner())?;
         Ok(Response::new(answer))
     }

@@ -16,6 +16,7 @@ mod histories;
 mod hook;
 mod kubelets;
 mod others;
+mod overrides;
 mod pods;
 mod policies;
 mod reads;
