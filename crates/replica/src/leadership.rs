@@ -7,7 +7,7 @@
 //! The only member of a cluster exchanges no messages. While it leads, neither this task nor openraft has a timer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -34,11 +34,13 @@ pub struct Leadership {
 pub(crate) struct Contact {
     start: Instant,
     last_ms: AtomicU64,
+    /// Whether it has heard from a leader, or has led, since its start. Before, it names the one of its last vote.
+    was_made: AtomicBool,
 }
 
 impl Contact {
     pub(crate) fn new() -> Contact {
-        Contact { start: Instant::now(), last_ms: AtomicU64::new(0) }
+        Contact { start: Instant::now(), last_ms: AtomicU64::new(0), was_made: AtomicBool::new(false) }
     }
 
     fn now_ms(&self) -> u64 {
@@ -47,6 +49,11 @@ impl Contact {
 
     pub(crate) fn touch(&self) {
         self.last_ms.store(self.now_ms(), Ordering::Relaxed);
+        self.was_made.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn was_made(&self) -> bool {
+        self.was_made.load(Ordering::Relaxed)
     }
 
     fn silent_for(&self) -> Duration {
@@ -135,7 +142,9 @@ impl Watcher {
             (metrics.current_term, metrics.current_leader, metrics.state, silent)
         };
         let leads = leader == Some(self.member_id) && state.is_leader();
-        if leads && leading.is_none_or(|(led, _)| led != term) {
+        let is_promoted = leads && leading.is_none_or(|(led, _)| led != term);
+        if is_promoted {
+            self.contact.was_made.store(true, Ordering::Relaxed);
             self.state.with_core(|core| self.leases.promote(&core.store));
             *leading = Some((term, Instant::now()));
         } else if !leads && leading.take().is_some() {
@@ -150,6 +159,14 @@ impl Watcher {
             leader = None;
         }
         let next = Leadership { term, leader };
+        if leads
+            && !is_promoted
+            && leader.is_some()
+            && *self.sender.borrow() == (Leadership { term, leader: None })
+        {
+            // Before the expiry of leases learns that this member leads again.
+            self.leases.extend_after_outage();
+        }
         self.sender.send_if_modified(|current| {
             if *current == next {
                 return false;

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A lease never expires early. Its deadline is set when the grant is applied, when the lease is renewed, and when
-//!   this member becomes leader (to the full time, or to what a checkpoint says).
+//!   this member becomes leader or gets its quorum back (to the full time, or to what a checkpoint says).
 //! - Only the leader checks deadlines. Its expiry proposals carry its term, so a deposed leader's proposal has no
 //!   effect.
 //! - If the log may contain a checkpoint of a lease, its renewal needs a new checkpoint that voids the earlier one;
@@ -114,6 +114,23 @@ impl Leases {
             }
         }
         *self.clock.lock() = Some(clock);
+        self.changed.notify_waiters();
+    }
+
+    /// The leader has its quorum back. No holder could renew meanwhile, so each gets what a new leader would give. A
+    /// lease whose expiry was proposed must not be renewed any more, because that entry may still be committed.
+    pub(crate) fn extend_after_outage(&self) {
+        let mut clock = self.clock.lock();
+        let Some(clock) = clock.as_mut() else { return };
+        let now = Instant::now();
+        let live = clock.leases.iter().filter(|(_, lease)| lease.expiring_since.is_none());
+        let extended = live.filter_map(|(id, lease)| {
+            let time = seconds(lease.ttl_s).min(self.checkpoint_interval.unwrap_or(Duration::MAX));
+            (lease.deadline < now + time).then_some((*id, lease.ttl_s, now + time))
+        });
+        for (id, ttl_s, deadline) in extended.collect::<Vec<_>>() {
+            clock.set(id, ttl_s, deadline);
+        }
         self.changed.notify_waiters();
     }
 

@@ -69,6 +69,23 @@ async fn a_new_leader_gives_every_lease_its_full_time_again() {
 }
 
 #[tokio::test]
+async fn a_leader_that_gets_its_quorum_back_gives_every_lease_its_full_time_again() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    grant(cluster.handle(leader), 7, 6).await;
+    put_with_lease(cluster.handle(leader), "k", 7).await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for follower in followers {
+        cluster.kill(follower).await;
+    }
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    let returned = Instant::now();
+    cluster.launch(followers[0]).await;
+    eventually("the lease to expire", || get_here(cluster.handle(leader), "k").is_none().then_some(())).await;
+    assert!(returned.elapsed() >= Duration::from_secs(6), "expired early, after {:?}", returned.elapsed());
+}
+
+#[tokio::test]
 async fn with_checkpoints_a_new_leader_goes_on_from_what_was_left() {
     let mut cluster = Cluster::start_with(3, |config| {
         config.lease_checkpoint_interval = Some(Duration::from_secs(1));
