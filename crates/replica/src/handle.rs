@@ -65,6 +65,8 @@ pub(crate) struct Inner {
     pub proposals: Proposals,
     pub read_index: ReadIndex,
     pub voting: Voting,
+    /// Held while this member changes the membership.
+    pub changing_members: tokio::sync::Mutex<()>,
     pub files: Files,
     pub lifetime: Lifetime,
     pub counters: Arc<Counters>,
@@ -224,6 +226,11 @@ impl Handle {
         self.inner.is_quarantined() && matches!(reason, Some(Reason::FirstStart | Reason::Emptied))
     }
 
+    /// Whether this member has heard from a leader, or has led, since its start.
+    pub fn has_had_leader(&self) -> bool {
+        self.inner.contact.was_made()
+    }
+
     /// Cheap enough for every request, unlike `status`.
     pub fn is_learner(&self) -> bool {
         self.inner.is_learner()
@@ -370,12 +377,13 @@ impl Inner {
         self.leadership.borrow().leader == Some(self.identity.member_id)
     }
 
-    /// Whether only this member acknowledges writes, and has applied all that were acknowledged before it led.
-    /// It applies its own before it acknowledges them, so nothing is missing here.
+    /// Whether only this member acknowledges writes, and has applied all that others may have acknowledged: earlier
+    /// leaders, and members that have just left. It applies its own before it acknowledges them.
     pub(crate) fn decides_alone(&self) -> bool {
         let leadership = *self.leadership.borrow();
         self.state.applied_term.load(Ordering::Acquire) == leadership.term
             && !self.log.has_peers()
+            && self.state.applied_next() >= self.peers.sent_next.load(Ordering::Acquire)
             && !self.is_quarantined()
             && leads_alone(&self.raft.server_metrics().borrow_watched(), leadership)
     }

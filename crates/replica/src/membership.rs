@@ -3,7 +3,8 @@
 //! A member that is added as a voter joins Raft as a learner with the mark `joining`, and becomes a voter by itself
 //! once it has caught up. So an added member that never starts cannot cost the cluster its quorum. Clients see it as a
 //! voter from the start, as in etcd.
-//! Invariant: only the leader changes members; other members forward the request.
+//! Invariants: only the leader changes members, one change at a time; other members forward the request. A change of
+//! voters takes two entries. If its request ends between them, the current leader writes the second one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -91,6 +92,10 @@ impl Inner {
         if self.leadership.borrow().leader != Some(self.identity.member_id) {
             return Err(MembershipError::NotLeader);
         }
+        let waited = self.config.request_timeout;
+        let changing = tokio::time::timeout(waited, self.changing_members.lock()).await;
+        let _changing = changing.map_err(|_| MembershipError::Timeout { waited })?;
+        self.finish_change().await?;
         // The checks must see everything that was acknowledged.
         self.read_index
             .index(true, self.config.request_timeout)
@@ -295,8 +300,36 @@ impl Inner {
         }
     }
 
-    /// Promotes members that were added as voters and have caught up. The leader calls this periodically.
-    pub(crate) async fn promote_joined(&self) {
+    /// Leaves a joint configuration, in which a write needs a majority of the old voters and one of the new ones.
+    async fn finish_change(&self) -> Result<(), MembershipError> {
+        let joint = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let [old, new] = joint.membership().get_joint_config().as_slice() else { return Ok(()) };
+        self.commit_change(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await?;
+        old.difference(new).for_each(|id| self.peers.forget(*id));
+        tracing::info!("finished an interrupted member change");
+        Ok(())
+    }
+
+    /// The steps of changes that no request waits for. The leader calls this periodically.
+    pub(crate) async fn continue_changes(&self) {
+        let Ok(_changing) = self.changing_members.try_lock() else { return };
+        match self.finish_change().await {
+            Ok(()) => self.promote_joined().await,
+            Err(error) => tracing::warn!(%error, "failed to finish a member change, retrying"),
+        }
+    }
+
+    /// Makes the connections to all members follow their peer URLs.
+    pub(crate) fn follow_peer_urls(&self) {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        for (id, node) in membership.nodes().filter(|(id, _)| **id != self.identity.member_id) {
+            // A call to that member reports an invalid URL.
+            drop(self.peers.link(*id, node));
+        }
+    }
+
+    /// Promotes members that were added as voters and have caught up.
+    async fn promote_joined(&self) {
         let joined: Vec<u64> = self.state.with_core(|core| {
             let membership = core.position.membership.membership();
             let learners: BTreeSet<u64> = membership.learner_ids().collect();

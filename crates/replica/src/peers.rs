@@ -9,6 +9,7 @@
 //! Not here: what the messages say (codec.rs).
 
 mod appends;
+mod completion;
 mod connect;
 mod direct;
 pub(crate) mod meter;
@@ -17,7 +18,7 @@ pub(crate) mod server;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,6 +59,8 @@ pub(crate) struct Peers {
     links: Mutex<HashMap<u64, Arc<Link>>>,
     pub meters: Meters,
     pub told: Arc<Told>,
+    /// The index after the last entry that this member has sent to another one, which may acknowledge it to a client.
+    pub sent_next: Arc<AtomicU64>,
     fatal: Fatal,
 }
 
@@ -80,8 +83,9 @@ impl Peers {
         election_timeout: Duration,
         fatal: Fatal,
     ) -> Arc<Peers> {
-        let (links, meters, told) = (Mutex::default(), Meters::default(), Arc::default());
-        Arc::new(Peers { identity, network, tls, election_timeout, links, meters, told, fatal })
+        let (links, meters, told, sent_next) =
+            (Mutex::default(), Meters::default(), Arc::default(), Arc::default());
+        Arc::new(Peers { identity, network, tls, election_timeout, links, meters, told, sent_next, fatal })
     }
 
     /// Returns the connections to a member. They are reused until its URLs change.
@@ -106,6 +110,11 @@ impl Peers {
         });
         links.insert(id, link.clone());
         Ok(link)
+    }
+
+    /// The connections to the URLs that `link` was last called with.
+    fn current_link(&self, id: u64) -> Option<Arc<Link>> {
+        self.links.lock().get(&id).cloned()
     }
 
     /// Sends a follower the commit index, if the leader holds it back.

@@ -1,4 +1,4 @@
-//! Periodic tasks about membership: the first election, promotion of joined members, the end of a removed member.
+//! Periodic tasks about membership: the first election, unfinished changes, the end of a removed member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +88,7 @@ async fn answers(inner: &Inner, id: u64) -> bool {
     matches!(answer, Ok(Answer::Description(said)) if said.voting_status == VotingStatus::Votes)
 }
 
-/// Promotes joined members to voters, and ends this member if it was removed.
+/// Continues changes of members, and ends this member if it was removed.
 pub(crate) async fn members(inner: Arc<Inner>, shutdown: CancellationToken) {
     let mut removed_since = None;
     let mut changes = inner.raft.server_metrics();
@@ -100,10 +100,11 @@ pub(crate) async fn members(inner: Arc<Inner>, shutdown: CancellationToken) {
             changed = changes.changed(), if alone => if changed.is_err() { return },
             () = tokio::time::sleep(MEMBERS_INTERVAL), if !alone => {}
         }
+        inner.follow_peer_urls();
         if inner.leads() {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = inner.promote_joined() => {}
+                () = inner.continue_changes() => {}
             }
         }
         let removed = inner.state.with_core(|core| core.position.removed.contains(&inner.identity.member_id));

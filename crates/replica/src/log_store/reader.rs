@@ -109,8 +109,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
         pieces.try_flatten()
     }
 
+    /// For followers. An error would end this member, so purged entries are none; that ends only the follower's stream
+    /// (peers/completion.rs).
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read_range(start, end, READ_SIZE_BYTES_MAX).await
+        let is_purged = |error: &io::Error| {
+            matches!(
+                error.get_ref().and_then(|error| error.downcast_ref()),
+                Some(wal::ReadError::Purged { .. })
+            )
+        };
+        match self.read_range(start, end, READ_SIZE_BYTES_MAX).await {
+            Err(error) if is_purged(&error) => Ok(Vec::new()),
+            read => read,
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, mpsc};
 use wire::peerpb::Frame;
 
 use super::appends::{Follower, appends};
+use super::completion;
 use super::direct::{self, Content};
 use super::{Client, Link, LinkError, Peers, frame};
 use crate::codec;
@@ -79,11 +80,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Connection {
-    fn link(&self) -> Rpc<&Arc<Link>> {
-        self.link.as_ref().map_err(|error| RPCError::Unreachable(Unreachable::new(error)))
+    /// openraft keeps a connection when the member's URLs change, so the newest link comes first.
+    fn link(&self) -> Rpc<Arc<Link>> {
+        let link = self.network.peers.current_link(self.target).map_or_else(|| self.link.clone(), Ok);
+        link.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    fn control(&self) -> Rpc<(Client, &Arc<Link>)> {
+    fn control(&self) -> Rpc<(Client, Arc<Link>)> {
         let link = self.link()?;
         Ok((link.control.clone(), link))
     }
@@ -133,6 +136,14 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 return Ok(Box::pin(futures_util::stream::empty()) as BoxStream<'s, _>);
             };
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
+            let (log, sent_next) = (self.network.log.clone(), self.network.peers.sent_next.clone());
+            let input = input.inspect(move |request| {
+                sent_next.fetch_max(
+                    next_index(request.entries.last().map(|entry| &entry.log_id)),
+                    Ordering::AcqRel,
+                );
+            });
+            let (input, completion) = completion::requests(input, move || next_index(log.purged().as_ref()));
             let link = self.link()?;
             let direct = link.open(Content::Entries).await.map_err(|status| self.failed(&status))?;
             let follower = Follower {
@@ -144,7 +155,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let requests = appends(input, follower, self.network.log.stored_next(), told)
                 .map(|(rpc, stored)| codec::append_request_bytes(&rpc, stored.as_ref()));
             let answered = |answer| codec::append_result(answer).map_err(|error| malformed(&error));
-            Ok(match direct {
+            let answers = match direct {
                 Some(stream) => {
                     let answers = direct::exchange(stream, requests, link.connector.dead_after());
                     Box::pin(answers.map(move |answer| match answer {
@@ -161,7 +172,8 @@ impl NetStreamAppend<TypeConfig> for Connection {
                         Err(status) => Err(self.failed(&status)),
                     }))
                 }
-            })
+            };
+            Ok(Box::pin(completion.answers(answers)))
         })
     }
 }
@@ -236,7 +248,7 @@ impl NetSnapshot<TypeConfig> for Connection {
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreachable = |text: String| StreamingError::Unreachable(Unreachable::from_string(text));
-        let link = self.link.as_ref().map_err(|error| unreachable(error.to_string()))?;
+        let link = self.link().map_err(|error| unreachable(error.to_string()))?;
         let SnapshotBody::Outgoing(view) = snapshot.snapshot else {
             return Err(unreachable("a received snapshot is not passed on".to_owned()));
         };

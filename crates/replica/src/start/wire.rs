@@ -157,6 +157,7 @@ pub(super) async fn wire(
         },
         voting: Voting { quarantine, quarantined, min_term: Arc::new(MinTerm::new(!forgets_votes)) },
         files: Files { data_dir, log_owner, flusher, flusher_handle, incoming_snapshot: Arc::default() },
+        changing_members: tokio::sync::Mutex::default(),
         lifetime: Lifetime::new(shutdown.clone(), tasks.clone()),
         config,
         identity,

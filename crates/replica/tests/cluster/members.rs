@@ -139,3 +139,42 @@ async fn the_leader_can_be_removed() {
     put(cluster.handle(survivor), "after", "1").await;
     assert_eq!(cluster.handle(survivor).members().len(), 2);
 }
+
+#[tokio::test]
+async fn the_leader_finishes_a_removal_whose_request_was_given_up() {
+    let mut cluster = Cluster::start_with(3, |config| {
+        (config.strict_reconfig_check, config.election_timeout_ms) = (false, 6_000);
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let (absent, unwanted) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(absent).await;
+    // Without the absent member the new voters have no majority, so the change cannot go past its first entry.
+    let handle = cluster.handle(leader).clone();
+    tokio::select! {
+        removed = handle.remove_member(cluster.id(unwanted)) => panic!("{removed:?}"),
+        () = eventually("a joint configuration", || (handle.voters().len() == 2).then_some(())) => {}
+    }
+    cluster.launch(absent).await;
+    eventually("the change to end", || {
+        (handle.voters().len() == 1 && handle.members().len() == 2).then_some(())
+    })
+    .await;
+    put(&handle, "after", "1").await;
+}
+
+#[tokio::test]
+async fn the_leader_follows_a_member_to_its_new_peer_url() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, moved, port) = (cluster.leader().await, cluster.a_follower().await, free_port());
+    cluster.kill(moved).await;
+    cluster.handle(leader).update_member(cluster.id(moved), vec![url(port)]).await.unwrap();
+    let revision = put(cluster.handle(leader), "k", "1").await;
+    let mut config = cluster.config(moved);
+    config.listen_peer_urls = vec![format!("127.0.0.1:{port}").parse().unwrap()];
+    config.advertise_peer_urls = vec![url(port)];
+    let node = Node::start(config).await.unwrap();
+    eventually("the member to follow", || (node.handle.status().revision >= revision).then_some(())).await;
+    node.handle.kill().await;
+    node.join().await;
+}

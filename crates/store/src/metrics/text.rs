@@ -90,6 +90,11 @@ fn server(page: &mut Page, internals: &Internals) {
     page.gauge("etcd_server_has_leader", "Whether a leader is known.", u8::from(metrics.has_leader));
     page.gauge("etcd_server_is_leader", "Whether this member is the leader.", u8::from(metrics.is_leader));
     page.gauge("etcd_server_is_learner", "Whether this member is a learner.", u8::from(metrics.is_learner));
+    page.gauge(
+        "binnacle_member_change_in_progress",
+        "Whether writes need a majority of the old voters and one of the new ones.",
+        u8::from(internals.handle.voters().len() > 1),
+    );
     page.counter(
         "etcd_server_leader_changes_seen_total",
         "Changes of the leader seen.",
