@@ -2,7 +2,11 @@
 //!
 //! Not here: what the services do.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use http::{HeaderMap, header::AUTHORIZATION};
 use mvcc::{Caller, Command, Reply};
@@ -92,6 +96,8 @@ pub(crate) struct Context {
     /// Tasks of streams and requests. The member's other tasks are groups of them.
     pub tasks: Tasks,
     leadership: watch::Receiver<Leadership>,
+    /// Whether the state is that of the cluster at some time, and not the empty one of a new member.
+    has_data: AtomicBool,
 }
 
 impl Context {
@@ -100,6 +106,7 @@ impl Context {
         Context {
             identity: gate.identity(),
             leadership: gate.leadership(),
+            has_data: AtomicBool::new(false),
             metrics: Metrics::default(),
             hub: Hub::new(gate.revision()),
             tokens: Tokens::new(config.auth_token_ttl, config.jwt.clone()),
@@ -135,6 +142,11 @@ impl Context {
         self.leadership.borrow().leader.is_some()
     }
 
+    /// The error for a request that requires a leader while there is none.
+    pub(crate) fn no_leader(&self) -> Status {
+        if self.gate.has_had_leader() { Refusal::NoLeader } else { Refusal::Starting }.into()
+    }
+
     /// How long a stream that requires a leader continues without one. Source: etcd v3rpc/interceptor.go.
     pub(crate) fn leaderless_time_max(&self) -> Duration {
         3 * Duration::from_millis(self.config.election_timeout_ms)
@@ -157,7 +169,7 @@ impl Context {
             };
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() { return Refusal::Stopped.into() },
-                () = expired => return Refusal::NoLeader.into(),
+                () = expired => return self.no_leader(),
             }
         }
     }
@@ -195,7 +207,7 @@ impl Context {
             return Err(Refusal::Learner.into());
         }
         if wants_leader(request.metadata()) && !self.has_leader() {
-            return Err(Refusal::NoLeader.into());
+            return Err(self.no_leader());
         }
         Ok(Credentials::of(request))
     }
@@ -235,6 +247,18 @@ impl Context {
         self.gate.barrier().await
     }
 
+    /// For requests that use only this member's state. A new or emptied member first catches up once: its empty state
+    /// would say that no key exists and that authentication is off.
+    pub(crate) async fn wait_for_data(&self) -> Result<(), Status> {
+        if !self.has_data.load(Ordering::Acquire) {
+            if !self.gate.has_joined() {
+                self.barrier().await.map_err(|_| Refusal::Starting)?;
+            }
+            self.has_data.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
     /// Waits until this member is fresh enough for a read. A serializable read usually does not wait. But clients
     /// learn a revision from one member and read at it from another (clientv3's software transactions do), so a read
     /// at a future revision waits briefly. If the revision is still missing, the read itself returns the error.
@@ -242,6 +266,7 @@ impl Context {
         if !freshness.serializable {
             return self.barrier().await;
         }
+        self.wait_for_data().await?;
         if freshness.revision_max > self.revision() && self.has_leader() {
             let _late_is_no_error = tokio::time::timeout(CATCH_UP_TIMEOUT, self.barrier()).await;
         }

@@ -101,6 +101,16 @@ impl Gate {
         self.handle.leader_watch()
     }
 
+    /// Whether the state is known to reach up to this member's own arrival in the cluster.
+    pub(crate) fn has_joined(&self) -> bool {
+        let id = self.handle.identity().member_id;
+        !self.handle.is_new_here() && self.handle.read(|store, _| store.member_attributes(id).is_some())
+    }
+
+    pub(crate) fn has_had_leader(&self) -> bool {
+        self.handle.has_had_leader()
+    }
+
     pub(crate) fn is_learner(&self) -> bool {
         self.handle.is_learner()
     }

@@ -123,6 +123,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        self.context.wait_for_data().await?;
         let caller = self.context.admit(&request, Learner::Refuses)?;
         let ids = self.context.gate.authorize(&caller, LeaseLeases)?.ids()?;
         let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();

@@ -147,6 +147,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
+        self.context.wait_for_data().await?;
         let allowed = self.admit_maintenance(&request, Learner::Serves)?;
         let blobs = backup::stream(allowed.replica(), self.context.clone()).await?;
         Ok(Response::new(blobs))

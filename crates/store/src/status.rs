@@ -17,6 +17,9 @@ pub(crate) enum Refusal {
     InvalidSort,
     #[error("no leader")]
     NoLeader,
+    /// etcd accepts no connection at that time. Unlike `NoLeader`, this makes its clients try again.
+    #[error("server is not ready to serve client requests")]
+    Starting,
     #[error("rpc not supported for learner")]
     Learner,
     #[error("invalid auth token")]
@@ -68,7 +71,7 @@ impl From<Refusal> for Status {
             | Refusal::DowngradeFormat
             | Refusal::DowngradeTarget
             | Refusal::MemberUrls => Code::InvalidArgument,
-            Refusal::NoLeader | Refusal::Stopped | Refusal::TimedOut => Code::Unavailable,
+            Refusal::NoLeader | Refusal::Starting | Refusal::Stopped | Refusal::TimedOut => Code::Unavailable,
             Refusal::InvalidToken => Code::Unauthenticated,
             Refusal::AuthNotEnabled | Refusal::Learner => Code::FailedPrecondition,
             Refusal::NoSpace => Code::ResourceExhausted,

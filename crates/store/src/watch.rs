@@ -34,6 +34,7 @@ impl Watch for WatchService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let needs_leader = wants_leader(request.metadata());
         let (credentials, requests) = self.context.precheck_owned(request, Learner::Refuses)?;
+        self.context.wait_for_data().await?;
         let (answers, receiver) = mpsc::channel(ANSWERS_MAX);
         let stream = stream::Stream::new(self.context.clone(), credentials, needs_leader, answers);
         self.context.tasks.spawn_isolated("watch stream", stream.run(requests));

@@ -232,3 +232,43 @@ async fn a_large_read_only_transaction_reads_one_revision() {
     tokio::join!(writer, reader);
     member.stop().await;
 }
+
+#[tokio::test]
+async fn an_emptied_member_does_not_answer_from_its_empty_state() {
+    let mut members = three(|_| {}).await;
+    members[0].put("k", "v").await;
+    let mut stopped = Vec::new();
+    while let Some(member) = members.pop() {
+        stopped.push(member.stop_and_keep().await);
+    }
+    let (config, folder) = stopped.remove(0);
+    std::fs::remove_dir_all(&config.data_dir).unwrap();
+    let emptied = Member::run_unready(config, folder, None).await;
+    let read = async || {
+        let range = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        emptied.client.kv.clone().range(range).await.map(|answer| answer.into_inner().count)
+    };
+    let watch = async |needs_leader: bool| {
+        let mut request = tonic::Request::new(futures_util::stream::pending::<pb::WatchRequest>());
+        if needs_leader {
+            request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        }
+        emptied.client.watch.clone().watch(request).await.unwrap_err()
+    };
+    let (range, plain, with_leader) = tokio::join!(read(), watch(false), watch(true));
+    // Not `no leader`, at which etcd's client ends a watch.
+    let not_ready = (Code::Unavailable, "etcdserver: server is not ready to serve client requests");
+    for refusal in [range.unwrap_err(), plain, with_leader] {
+        assert_eq!((refusal.code(), refusal.message()), not_ready);
+    }
+    let _others =
+        join_all(stopped.into_iter().map(|(config, folder)| Member::run(config, folder, None))).await;
+    let first_answer = async {
+        loop {
+            if let Ok(count) = read().await {
+                return count;
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), first_answer).await, Ok(1));
+}
