@@ -11,6 +11,7 @@ use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
 use apimachinery::{Value, meta};
 use serde_json::json;
+use tracing::warn;
 
 use crate::registry::{Part, Source, Updated, Write};
 use crate::{ApiServer, User};
@@ -35,8 +36,18 @@ pub(crate) async fn kubernetes_service(server: &ApiServer) -> Result<(), Status>
         },
     });
     let set_type = |service: &Value| with_node_port(service, node_port);
-    let service = set_type(&service).unwrap_or(service);
-    let service = ensure(server, find("", "services")?, service, &set_type);
+    let services = find("", "services")?;
+    let service = async {
+        match ensure(server, services, set_type(&service).unwrap_or_else(|| service.clone()), &set_type).await
+        {
+            // Another service has the port. The server must start, so that an operator can change that.
+            Err(status) if status.code == 422 && node_port.is_some() => {
+                warn!(%status, "--kubernetes-service-node-port is not honoured: the Service keeps its type");
+                ensure(server, services, service, &|_| None).await
+            }
+            ensured => ensured,
+        }
+    };
     if !config.publishes_endpoints {
         return service.await;
     }

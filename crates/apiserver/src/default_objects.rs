@@ -11,6 +11,7 @@ pub(crate) mod described;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::kinds::Catalog;
 use apimachinery::status::Status;
 use apimachinery::{Value, kinds, managed_fields, meta};
 use futures_util::FutureExt;
@@ -125,9 +126,31 @@ pub(crate) async fn describe(server: ApiServer) {
         });
     }
     stream::iter(creates).buffer_unordered(CONCURRENT).collect::<Vec<()>>().await;
+    retire_api_services(&server).await;
     fairness::describe(&server).await;
     authn::last_uses::begin(&server).await;
     server.0.described.cancel();
+}
+
+/// Deletes the APIServices that an earlier start has made for versions that are off now.
+async fn retire_api_services(server: &ApiServer) {
+    let Some(resource) = kinds::find("apiregistration.k8s.io", "v1", "apiservices") else { return };
+    let served = server.config().runtime_config.restrict(Catalog::builtin());
+    for group in Catalog::builtin().groups() {
+        for version in
+            group.versions.iter().filter(|version| served.served(&group.name, version).next().is_none())
+        {
+            let name = format!("{version}.{}", group.name);
+            let found = server.registry().cached(resource, &name);
+            if found.is_none_or(|found| found.value()["spec"]["service"].is_object()) {
+                continue;
+            }
+            let path = format!("/apis/apiregistration.k8s.io/v1/apiservices/{name}");
+            if let Err(error) = call(server, Method::DELETE, &path, None).await {
+                warn!(%error, "cannot delete the APIService of a version that is off");
+            }
+        }
+    }
 }
 
 /// Creates the default objects of a new cluster in a few transactions instead of a hundred. Objects that another member

@@ -120,6 +120,13 @@ impl AuditWebhookFlags {
 
 impl AuditFlags {
     pub(super) fn into_config(self, warnings: &mut Vec<String>) -> Result<AuditConfig, ConfigError> {
+        let log_as_text = match self.audit_log_format.as_str() {
+            "legacy" => true,
+            other if other != "json" && self.audit_log_path.is_some() => {
+                return Err(invalid("audit-log-format", other, "must be json or legacy"));
+            }
+            _ => false,
+        };
         Ok(AuditConfig {
             policy_file: self.audit_policy_file,
             routine: true,
@@ -136,11 +143,7 @@ impl AuditFlags {
                 .audit_log_truncate_enabled
                 .0
                 .then_some(self.audit_log_truncate_max_event_size),
-            log_as_text: match self.audit_log_format.as_str() {
-                "json" => false,
-                "legacy" => true,
-                other => return Err(invalid("audit-log-format", other, "must be json or legacy")),
-            },
+            log_as_text,
             log_queue_events_max: self.audit_log_batch_buffer_size,
             webhook_batch_bytes_max: Some(self.webhook.audit_webhook_truncate_max_batch_size)
                 .filter(|_| self.webhook.audit_webhook_truncate_enabled.0),

@@ -75,7 +75,7 @@ const ROWS: &[(&str, Same, &str)] = &[
     ("identity-lease-renew-interval-seconds", NONE, IDENTITY),
     ("kubelet-port", Values(&["10250"]), "a kubelet is reached at the port in its Node's status"),
     ("kubelet-read-only-port", Any, UNUSED),
-    ("kubelet-timeout", Any, UNUSED),
+    ("kubelet-timeout", Values(&["5s"]), UNUSED),
     ("lease-reuse-duration-seconds", NONE, "the server chooses how long events share a lease of the store"),
     ("livez-grace-period", ZERO, "/livez fails until the server has read the store"),
     ("log-flush-frequency", Any, LOG),

@@ -2,6 +2,8 @@
 //!
 //! Not here: the key pair and the address (`flags.rs`), what the settings do (`tls.rs`, `server.rs`).
 
+use std::num::NonZeroU64;
+
 use rustls::NamedGroup;
 
 use super::{GoBool, invalid};
@@ -36,7 +38,7 @@ pub(super) struct ServingFlags {
     shutdown_send_retry_after: GoBool,
     /// Limit for each direction of a connection of exec, attach, portforward and proxy; 0 is no limit
     #[arg(long, default_value_t = 0)]
-    max_connection_bytes_per_sec: u64,
+    max_connection_bytes_per_sec: i64,
 }
 
 impl ServingFlags {
@@ -61,7 +63,9 @@ impl ServingFlags {
             })?,
             port_sharing: self.permit_port_sharing.0,
             retry_after_at_shutdown: self.shutdown_send_retry_after.0,
-            upgraded_bytes_per_s_max: self.max_connection_bytes_per_sec.try_into().ok(),
+            upgraded_bytes_per_s_max: u64::try_from(self.max_connection_bytes_per_sec)
+                .ok()
+                .and_then(NonZeroU64::new),
         })
     }
 }

@@ -50,6 +50,13 @@ pub(super) struct StoreFlags {
 impl StoreFlags {
     /// `config` with the settings of these flags.
     pub(super) fn apply(self, config: Config, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
+        if self.storage_media_type == "application/yaml" {
+            warnings.push(
+                "--storage-media-type=application/yaml is not honoured: objects are stored as JSON"
+                    .to_owned(),
+            );
+        }
+        let or_default = |timeout: Duration, default| if timeout.is_zero() { default } else { timeout };
         Ok(Config {
             etcd_overrides: overrides(&self.etcd_servers_overrides, &self.etcd_servers, warnings)?,
             stores_protobuf: self.storage_media_type == PROTOBUF,
@@ -58,8 +65,8 @@ impl StoreFlags {
             etcd_certfile: self.etcd_certfile,
             etcd_keyfile: self.etcd_keyfile,
             etcd_prefix: self.etcd_prefix,
-            etcd_health_timeout: self.etcd_healthcheck_timeout,
-            etcd_readiness_timeout: self.etcd_readycheck_timeout,
+            etcd_health_timeout: or_default(self.etcd_healthcheck_timeout, config.etcd_health_timeout),
+            etcd_readiness_timeout: or_default(self.etcd_readycheck_timeout, config.etcd_readiness_timeout),
             etcd_compaction_interval: self.etcd_compaction_interval,
             event_ttl_s: i64::try_from(self.event_ttl.as_secs()).unwrap_or(i64::MAX),
             ..config
@@ -104,6 +111,12 @@ fn overrides(
 #[cfg(test)]
 mod tests {
     use super::super::tests::parse;
+
+    #[test]
+    fn a_timeout_of_zero_is_the_default() {
+        let (config, _) = parse("--etcd-healthcheck-timeout=0 --etcd-readycheck-timeout=9s").unwrap();
+        assert_eq!((config.etcd_health_timeout.as_secs(), config.etcd_readiness_timeout.as_secs()), (2, 9));
+    }
 
     #[test]
     fn resources_with_the_same_servers_share_a_store() {

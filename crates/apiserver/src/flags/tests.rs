@@ -141,7 +141,7 @@ fn nonsense_is_an_error_that_names_it() {
         ("--service-cluster-ip-range=10.0.0.0/16,10.1.0.0/16", "different IP families"),
         ("--service-account-jwks-uri=http://keys", "https"),
         ("--service-account-signing-endpoint=/s --service-account-key-file=/k", "cannot be used with"),
-        ("--audit-log-format=xml", "audit-log-format"),
+        ("--audit-log-path=- --audit-log-format=xml", "audit-log-format"),
         ("--allow-metric-labels=a=b", "METRIC,LABEL"),
         ("--audit-log-mode=never", "audit-log-mode"),
         ("--basic-auth-file=/p", "removed in Kubernetes 1.19"),

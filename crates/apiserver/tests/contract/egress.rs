@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 use crate::client::{Server, start_with};
@@ -25,9 +25,11 @@ use crate::hook::{Hook, allow};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-async fn start_with_hook(directory: &Path, protocol: &str, hook: &Hook) -> Server {
-    let connection =
-        json!({"proxyProtocol": protocol, "transport": {"uds": {"udsName": directory.join("proxy")}}});
+fn at_socket(directory: &Path, protocol: &str) -> Value {
+    json!({"proxyProtocol": protocol, "transport": {"uds": {"udsName": directory.join("proxy")}}})
+}
+
+async fn start_with_hook(directory: &Path, connection: Value, hook: &Hook) -> Server {
     let file = json!({
         "apiVersion": "apiserver.k8s.io/v1beta1", "kind": "EgressSelectorConfiguration",
         "egressSelections": [{"name": "controlplane", "connection": connection}],
@@ -46,7 +48,7 @@ async fn start_with_hook(directory: &Path, protocol: &str, hook: &Hook) -> Serve
     server
 }
 
-async fn http_connect(stream: UnixStream) {
+async fn http_connect(stream: impl AsyncReadExt + AsyncWriteExt + Unpin) {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -134,7 +136,7 @@ async fn a_webhook_is_reached_through_the_proxy_or_not_at_all() {
     for protocol in ["HTTPConnect", "GRPC"] {
         let directory = tempfile::tempdir().unwrap();
         let hook = Hook::start(|_| allow()).await;
-        let server = start_with_hook(directory.path(), protocol, &hook).await;
+        let server = start_with_hook(directory.path(), at_socket(directory.path(), protocol), &hook).await;
         let map = json!({"metadata": {"name": "m"}, "data": {"large": "x".repeat(500_000)}});
         let (code, message) = server.post(MAPS, &map).await.error();
         assert!(code == 500 && message.contains("through the egress proxy"), "{protocol}: {message}");
@@ -151,4 +153,27 @@ async fn a_webhook_is_reached_through_the_proxy_or_not_at_all() {
         }
         assert_eq!(hook.asked().len(), 1);
     }
+}
+
+#[tokio::test]
+async fn a_proxy_may_have_a_url() {
+    let directory = tempfile::tempdir().unwrap();
+    let hook = Hook::start(|_| allow()).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let connection = json!({"proxyProtocol": "HTTPConnect", "transport": {"tcp": {"url": url}}});
+    let server = start_with_hook(directory.path(), connection, &hook).await;
+    let map = json!({"metadata": {"name": "m"}});
+    let mut is_used = false;
+    let proxy = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        is_used = true;
+        http_connect(stream).await;
+    };
+    tokio::select! {
+        biased;
+        answer = server.post(MAPS, &map) => assert_eq!(answer.code, 201),
+        () = proxy => panic!("the tunnel has ended early"),
+    }
+    assert!(is_used);
 }

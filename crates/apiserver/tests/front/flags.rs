@@ -63,7 +63,11 @@ async fn privileged_containers_are_refused_everywhere_and_stored_ones_stay_usabl
 
 #[tokio::test]
 async fn an_api_that_is_off_leaves_routes_discovery_and_openapi() {
-    let member = start("--runtime-config=batch/v1=false,apps/v1/daemonsets=false,autoscaling/v2=false").await;
+    let etcd = FakeEtcd::new();
+    drop(Member::start(&etcd).await);
+    let line = "--runtime-config=batch/v1=false,apps/v1/daemonsets=false,autoscaling/v2=false";
+    let member = Member::start_with(&etcd, config(line)).await;
+    member.api.described().await;
     for (path, code) in [
         ("/apis/batch/v1/jobs", 404),
         ("/apis/batch/v1", 404),
@@ -172,6 +176,50 @@ async fn the_service_kubernetes_follows_its_flags_at_each_start() {
             (&json!(type_), &port)
         );
         assert_eq!(member.get(&root(), &KUBERNETES.replace("services", "endpoints")).await.code, 404);
+    }
+}
+
+#[tokio::test]
+async fn a_node_port_that_another_service_has_does_not_stop_the_start() {
+    let etcd = FakeEtcd::new();
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30443}]});
+    let other = json!({"metadata": {"name": "other"}, "spec": spec});
+    let created =
+        Member::start(&etcd).await.post(&root(), "/api/v1/namespaces/default/services", &other).await;
+    assert_eq!(created.code, 201);
+    let member = Member::start_with(&etcd, config("--kubernetes-service-node-port=30443")).await;
+    assert_eq!(member.get(&root(), KUBERNETES).await.body["spec"]["type"], "ClusterIP");
+}
+
+#[tokio::test]
+async fn gates_switch_compression_and_checks_of_requests() {
+    const GATES: [&str; 3] = [
+        "APIResponseCompression",
+        "TokenRequestServiceAccountUIDValidation",
+        "AuthorizePodWebsocketUpgradeCreatePermission",
+    ];
+    for is_on in [true, false] {
+        let member =
+            start(&format!("--feature-gates={}", GATES.map(|gate| format!("{gate}={is_on}")).join(",")))
+                .await;
+        member
+            .post(&root(), MAPS, &json!({"metadata": {"name": "m"}, "data": {"a": "x".repeat(500_000)}}))
+            .await;
+        let request =
+            Request::get(format!("{MAPS}/m")).header("accept-encoding", "gzip").body(body("")).unwrap();
+        assert_eq!(member.send(&root(), request).await.headers.contains_key("content-encoding"), is_on);
+
+        let accounts = "/api/v1/namespaces/default/serviceaccounts";
+        member.post(&root(), accounts, &json!({"metadata": {"name": "a"}})).await;
+        let request = json!({"metadata": {"uid": "other"}});
+        assert_eq!(member.post(&root(), &format!("{accounts}/a/token"), &request).await.code == 409, is_on);
+
+        member.role("exec", "", "pods/exec", &["get"]).await;
+        member.bind(&root(), "exec", "jiang").await;
+        assert_eq!(
+            member.get(&jiang(), &format!("{PODS}/absent/exec")).await.code,
+            if is_on { 403 } else { 404 }
+        );
     }
 }
 
