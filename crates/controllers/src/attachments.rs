@@ -15,7 +15,8 @@ use ring::digest;
 use serde_json::json;
 
 use crate::conditions;
-use crate::fields::{at, flag, is_same, list, text, time_s};
+use crate::equality::is_same;
+use crate::fields::{at, flag, list, text, time_s};
 use crate::kinds::Kind;
 use crate::plan::{Action, Change, Context, Controller, Key, Plan};
 use crate::pods;
@@ -198,7 +199,10 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
                 "spec": {"attacher": found["spec"]["csi"]["driver"], "nodeName": *key.name, "source": {"persistentVolumeName": volume}}}))),
         }
     }
-    if let Some(node) = node.filter(|node| !is_same(&node["status"]["volumesAttached"], &json!(attached))) {
+    const ATTACHED: &str = "status.volumesAttached";
+    if let Some(node) =
+        node.filter(|node| !is_same(Kind::Node, ATTACHED, at(node, ATTACHED), &json!(attached)))
+    {
         let mut status = node["status"].clone();
         status["volumesAttached"] = json!(attached);
         plan.set_status(Kind::Node, node, status);

@@ -123,7 +123,7 @@ impl Round {
         self.notes.iter().for_each(|note| note.record(recorder));
         scaled?;
         status["conditions"] = json!(self.conditions);
-        if crate::fields::is_same(&status, &self.scaler["status"]) {
+        if crate::equality::is_same(Kind::Autoscaler, "status", &status, &self.scaler["status"]) {
             return Ok(());
         }
         let mut changed = (*self.scaler).clone();

@@ -6,7 +6,8 @@ use apimachinery::selector::LabelSelector;
 use apimachinery::{Value, meta};
 use serde_json::json;
 
-use crate::fields::{is_same, list};
+use crate::equality::is_same;
+use crate::fields::list;
 use crate::kinds::Kind;
 use crate::plan::{Action, Context, Controller, Key, Plan};
 
@@ -45,7 +46,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         }
     }
     let rules = json!(rules);
-    if is_same(&role["rules"], &rules) {
+    if is_same(Kind::ClusterRole, "rules", &role["rules"], &rules) {
         return Plan::default();
     }
     let mut changed = (**role).clone();

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use apimachinery::{Value, meta};
 use serde_json::json;
 
-use crate::fields::{at, count, flag, is_same, number, share, text};
+use crate::equality::{Quantities, find_template};
+use crate::fields::{at, count, flag, number, share, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, Context, Controller, Key, Plan, controlled};
 use crate::world::World;
@@ -61,9 +62,8 @@ impl<'a> Rollout<'a> {
         sets.sort_by_key(|set| {
             (meta::of(set).creation_timestamp().to_owned(), meta::of(set).name().to_owned())
         });
-        let template = &deployment["spec"]["template"];
-        let current = sets.iter().position(|set| is_same_template(&set["spec"]["template"], template));
-        let current = current.map(|position| sets.remove(position));
+        let current = current_set(deployment, &sets);
+        sets.retain(|set| current.is_none_or(|current| !Arc::ptr_eq(set, current)));
         let replicas = number(deployment, "spec.replicas").unwrap_or(1);
         let (mut surge_max, mut unavailable_max) = (0, 0);
         if !is_recreated(deployment) {
@@ -96,14 +96,17 @@ fn size(set: &Value) -> i64 {
     number(set, "spec.replicas").unwrap_or(1)
 }
 
-/// Compares templates without the hash label of the sets.
-fn is_same_template(a: &Value, b: &Value) -> bool {
-    let metadata = |template: &Value| {
-        let mut bare = json!({"metadata": template["metadata"]});
-        meta::of_mut(&mut bare).remove_label(HASH);
-        bare
+/// The set with the deployment's template. Of several, the one that was current last, because it has the pods.
+fn current_set<'a>(deployment: &Value, sets: &[&'a Arc<Value>]) -> Option<&'a Arc<Value>> {
+    let without_hash = |owner: &Value| {
+        let mut template = owner["spec"]["template"].clone();
+        meta::of_mut(&mut template).remove_label(HASH);
+        template
     };
-    is_same(&a["spec"], &b["spec"]) && is_same(&metadata(a), &metadata(b))
+    let mut sets: Vec<&Arc<Value>> = sets.iter().rev().copied().collect();
+    sets.sort_by_key(|set| history::revision(set));
+    let templates: Vec<Value> = sets.iter().map(|set| without_hash(set)).collect();
+    find_template(&templates, &without_hash(deployment), Quantities::ByAmount).map(|position| sets[position])
 }
 
 fn plan(context: &Context<'_>, key: &Key) -> Plan {

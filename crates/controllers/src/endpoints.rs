@@ -13,7 +13,8 @@ use apimachinery::selector::LabelSelector;
 use apimachinery::{Value, meta, time};
 use serde_json::json;
 
-use crate::fields::{flag, is_same, list, number, text, time_s};
+use crate::equality::is_same;
+use crate::fields::{flag, list, number, text, time_s};
 use crate::kinds::Kind;
 use crate::plan::{Action, Change, Context, Controller, Key, Now, Plan};
 use crate::world::World;
@@ -192,8 +193,13 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
             Action::create(Kind::Endpoints, wanted).into()
         }
         Some(known) => {
-            let same = is_same(&known["subsets"], &wanted["subsets"])
-                && is_same(&known["metadata"]["labels"], &wanted["metadata"]["labels"]);
+            let same = is_same(Kind::Endpoints, "subsets", &known["subsets"], &wanted["subsets"])
+                && is_same(
+                    Kind::Endpoints,
+                    "metadata.labels",
+                    &known["metadata"]["labels"],
+                    &wanted["metadata"]["labels"],
+                );
             if same {
                 return Plan::default();
             }

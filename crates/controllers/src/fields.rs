@@ -1,6 +1,6 @@
 //! Reads JSON objects by dotted paths (`spec.template.spec`). An absent field reads as empty.
 //!
-//! Not here: metadata (apimachinery's `meta`), conditions (conditions.rs).
+//! Not here: metadata (apimachinery's `meta`), conditions (conditions.rs), comparing (equality.rs).
 
 use apimachinery::{Value, time};
 use serde_json::json;
@@ -50,34 +50,6 @@ pub(crate) fn share(value: &Value, total: i64, round_up: bool) -> i64 {
     if round_up { product.saturating_add(99) / 100 } else { product / 100 }
 }
 
-/// The deprecated name of `serviceAccountName` in pods. It has the same value, but templates of older servers lack it.
-const REPEATED: &str = "serviceAccount";
-
-/// Compares values; absent and empty fields are equal, because the server omits empty fields.
-pub(crate) fn is_same(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Object(a), Value::Object(b)) => {
-            a.iter().all(|(name, value)| name == REPEATED || is_same(value, b.get(name).unwrap_or(&NULL)))
-                && b.iter().all(|(name, value)| name == REPEATED || a.contains_key(name) || is_empty(value))
-        }
-        (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b))
-        }
-        _ => a == b || is_empty(a) && is_empty(b),
-    }
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Bool(flag) => !flag,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.values().all(is_empty),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,19 +64,6 @@ mod tests {
             (json!(null), 10, 0, 0),
         ] {
             assert_eq!((share(&value, total, true), share(&value, total, false)), (up, down), "{value}");
-        }
-    }
-
-    #[test]
-    fn empty_fields_do_not_count_as_changes() {
-        for (a, b, same) in [
-            (json!({"a": 0, "b": {}}), json!({}), true),
-            (json!({"a": 1}), json!({"a": 1, "b": []}), true),
-            (json!({"a": 1}), json!({"a": 2}), false),
-            (json!({"a": [1]}), json!({"a": [1, 2]}), false),
-            (json!({}), json!({"a": {"b": "c"}}), false),
-        ] {
-            assert_eq!((is_same(&a, &b), is_same(&b, &a)), (same, same), "{a} {b}");
         }
     }
 }

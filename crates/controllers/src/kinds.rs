@@ -149,6 +149,12 @@ impl Kind {
         self.row().name
     }
 
+    /// The name in the table of kinds: `core.v1.Pod`.
+    pub(crate) fn type_name(self) -> Option<&'static str> {
+        let row = self.row();
+        Some(apimachinery::kinds::find(row.group, row.version, row.plural)?.type_name)
+    }
+
     pub(crate) fn api_version(self) -> String {
         let row = self.row();
         if row.group.is_empty() { row.version.to_owned() } else { format!("{}/{}", row.group, row.version) }

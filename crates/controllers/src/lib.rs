@@ -13,6 +13,7 @@ mod takeover;
 
 // Functions for writing controllers.
 mod conditions;
+mod equality;
 mod fields;
 mod kinds;
 mod names;

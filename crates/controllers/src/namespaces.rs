@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tracing::info;
 
 use crate::conditions;
-use crate::fields::{is_same, list};
+use crate::equality::is_same;
+use crate::fields::list;
 use crate::kinds::Kind;
 use crate::plan::{Action, After, Context, Controller, Key, Now, Plan};
 
@@ -103,7 +104,9 @@ async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
     let is_done = remaining.is_empty() && served.complete;
     let known = list(&namespace, "status.conditions").to_vec();
     let conditions = described(known.clone(), &remaining, served.complete, now);
-    if (!is_done || !known.is_empty()) && !is_same(&json!(known), &json!(conditions)) {
+    if (!is_done || !known.is_empty())
+        && !is_same(Kind::Namespace, "status.conditions", &json!(known), &json!(conditions))
+    {
         namespace["status"]["conditions"] = json!(conditions);
         match namespaces.update_status(&namespace).await {
             Ok(written) => namespace = written,

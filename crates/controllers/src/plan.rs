@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use kubeclient::{Client, Error, EventRecorder, EventType, RecordedEvent};
 use serde_json::json;
 
-use crate::fields::is_same;
+use crate::equality::is_same;
 use crate::kinds::Kind;
 use crate::world::World;
 
@@ -135,7 +135,7 @@ impl Plan {
 
     /// Writes `status` unless the object has it already.
     pub(crate) fn set_status(&mut self, kind: Kind, object: &Value, status: Value) {
-        if !is_same(&object["status"], &status) {
+        if !is_same(kind, "status", &object["status"], &status) {
             let mut changed = object.clone();
             changed["status"] = status;
             self.push(Action::status(kind, changed));

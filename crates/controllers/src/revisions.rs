@@ -9,7 +9,8 @@ use std::sync::Arc;
 use apimachinery::{Value, meta};
 use serde_json::json;
 
-use crate::fields::{count, is_same, number};
+use crate::equality::{Quantities, find_template};
+use crate::fields::{count, number};
 use crate::kinds::Kind;
 use crate::plan::{Action, controlled};
 use crate::{adoption, hash};
@@ -57,16 +58,16 @@ pub(crate) fn sync<'a>(world: &'a World, kind: Kind, owner: &Value) -> Result<Re
     }
     let mut all = dependents.members;
     all.sort_by_key(|revision| (count(revision, "revision"), meta::of(revision).name().to_owned()));
-    let data = data(owner);
+    let templates: Vec<Value> = all.iter().map(|revision| template(revision)).collect();
     let next = all.last().map_or(0, |last| count(last, "revision")) + 1;
-    match all.iter().rposition(|revision| is_same(&revision["data"], &data)) {
+    match find_template(&templates, &owner["spec"]["template"], Quantities::ByText) {
         Some(position) if position + 1 == all.len() => Ok(Revisions { latest: all[position], all }),
         Some(position) => {
             let mut again = (**all[position]).clone();
             again["revision"] = json!(next);
             Err(vec![Action::update(Kind::ControllerRevision, again)])
         }
-        None => Err(vec![create(world, kind, owner, data, next)]),
+        None => Err(vec![create(world, kind, owner, data(owner), next)]),
     }
 }
 

@@ -331,6 +331,10 @@ impl TestCluster {
         self.world.get(kind, home(kind), name).unwrap_or_else(|| panic!("no {name}"))
     }
 
+    pub(crate) fn uids(&self, kind: Kind) -> Vec<String> {
+        self.world.all(kind).map(|object| meta::of(object).uid().to_owned()).collect()
+    }
+
     /// The current time in the format of API objects.
     pub(crate) fn time(&self) -> String {
         self.now.text()

@@ -27,7 +27,7 @@ const OWN: &[&str] = &[
 /// Source: upstream `revHistoryLimitInChars`.
 const HISTORY_CHARS_MAX: usize = 2000;
 
-fn revision(set: &Value) -> i64 {
+pub(super) fn revision(set: &Value) -> i64 {
     meta::of(set).annotation(REVISION).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 

@@ -6,7 +6,8 @@ use apimachinery::{Value, meta, time};
 use serde_json::json;
 
 use super::{Rollout, UNLIMITED, history, size};
-use crate::fields::{count, counts, is_same, list, number, text};
+use crate::equality::is_same;
+use crate::fields::{count, counts, list, number, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, Now, Plan};
 
@@ -214,7 +215,7 @@ fn write(rollout: &Rollout<'_>, status: Value) -> Option<Action> {
         Some(revision) => meta::of(deployment).annotation(history::REVISION) == Some(revision),
         None => true,
     };
-    if is_shown && is_same(&deployment["status"], &status) {
+    if is_shown && is_same(Kind::Deployment, "status", &deployment["status"], &status) {
         return None;
     }
     let mut changed = (**deployment).clone();

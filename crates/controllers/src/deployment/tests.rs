@@ -184,3 +184,35 @@ fn a_set_adopts_matching_pods_and_counts_them() {
     assert_eq!(cluster.pods(), "1 Running nginx:0, 2 Running nginx:1");
     assert!(meta::of(cluster.get(Kind::Pod, "lone")).controller().is_none());
 }
+
+#[test]
+fn a_template_that_gains_a_zero_is_rolled_out_by_every_kind_of_workload() {
+    for kind in [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet] {
+        for (field, value) in [
+            ("automountServiceAccountToken", json!(false)),
+            ("securityContext", json!({"runAsUser": 0})),
+            ("runtimeClassName", json!("")),
+        ] {
+            let mut cluster = TestCluster::new(2);
+            cluster.create(kind, workload("web", 2, "web:1")).unwrap();
+            cluster.settle();
+            cluster.change(kind, "web", |web| web["spec"]["template"]["spec"][field] = value.clone());
+            cluster.settle();
+            assert_eq!(cluster.pods(), "2 Running web:1", "{kind:?} {field}");
+            assert!(cluster.world.all(Kind::Pod).all(|pod| pod["spec"][field] == value), "{kind:?} {field}");
+        }
+    }
+}
+
+#[test]
+fn a_zero_that_means_unset_replaces_no_pod() {
+    for kind in [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet] {
+        let mut cluster = TestCluster::new(2);
+        cluster.create(kind, workload("web", 2, "web:1")).unwrap();
+        cluster.settle();
+        let before = cluster.uids(Kind::Pod);
+        cluster.change(kind, "web", |web| web["spec"]["template"]["spec"]["hostNetwork"] = json!(false));
+        cluster.settle();
+        assert_eq!(cluster.uids(Kind::Pod), before, "{kind:?}");
+    }
+}

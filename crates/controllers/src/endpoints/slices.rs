@@ -13,7 +13,8 @@ use serde_json::json;
 use super::{
     HEADLESS, addresses, backends, host_name, labels, ports, selects, services, set_trigger, target, trigger,
 };
-use crate::fields::{flag, is_same, list, text};
+use crate::equality::is_same;
+use crate::fields::{flag, list, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, Change, Context, Controller, Key, Plan, controlled};
 use crate::world::World;
@@ -133,9 +134,12 @@ fn endpoint(world: &World, service: &Value, pod: &Value, address: &str) -> Value
     let ready = flag(service, "spec.publishNotReadyAddresses") || serving && !terminating;
     let node = text(pod, "spec.nodeName");
     let mut endpoint = json!({
-        "addresses": [address], "nodeName": node, "targetRef": target(pod),
+        "addresses": [address], "targetRef": target(pod),
         "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
     });
+    if !node.is_empty() {
+        endpoint["nodeName"] = json!(node);
+    }
     if let Some(host) = host_name(service, pod) {
         endpoint["hostname"] = json!(host);
     }
@@ -207,7 +211,7 @@ impl Slices<'_> {
         for group in &mut groups {
             let fits = |slice: &&Arc<Value>| {
                 text(slice, "addressType") == group.family
-                    && is_same(&json!(list(slice, "ports")), &json!(group.ports))
+                    && is_same(Kind::EndpointSlice, "ports", &slice["ports"], &json!(group.ports))
             };
             let (own, others) = known.into_iter().partition::<Vec<_>, _>(fits);
             known = others;
@@ -244,8 +248,8 @@ impl Slices<'_> {
 
     fn update(&self, slice: &Arc<Value>, endpoints: Vec<Value>) -> Option<Action> {
         let endpoints = json!(endpoints);
-        let same =
-            is_same(&slice["endpoints"], &endpoints) && is_same(&slice["metadata"]["labels"], &self.labels);
+        let same = is_same(Kind::EndpointSlice, "endpoints", &slice["endpoints"], &endpoints)
+            && is_same(Kind::EndpointSlice, "metadata.labels", &slice["metadata"]["labels"], &self.labels);
         if same {
             return None;
         }

@@ -307,7 +307,14 @@ mod tests {
         for _ in 0..10 {
             let step = next(&pod, "10.0.0.1", "10.64.1.2", now);
             match step.change {
-                Change::Status(status) if !crate::fields::is_same(&status, &pod["status"]) => {
+                Change::Status(status)
+                    if !crate::equality::is_same(
+                        crate::kinds::Kind::Pod,
+                        "status",
+                        &status,
+                        &pod["status"],
+                    ) =>
+                {
                     pod["status"] = status;
                     let restarts = count(&pod["status"]["containerStatuses"][0], "restartCount");
                     let ready = if pods::is_ready(&pod) { " ready" } else { "" };
