@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::fields::{list, text};
 use crate::kinds::Kind;
-use crate::plan::{Action, After, Context, Controller, Key, Plan};
+use crate::plan::{Access, Action, After, Context, Controller, Key, Plan};
 use crate::pods;
 
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
@@ -128,23 +128,23 @@ fn plan_legacy(context: &Context<'_>, key: &Key) -> Plan {
         return plan;
     }
     let (secret, now_s) = (secret.clone(), context.now.wall_s);
-    Action::live("retire an unused token", move |client| async move {
-        retire(&client, &secret, now_s).await?;
+    Action::live_with("retire an unused token", move |access| async move {
+        retire(&access, &secret, now_s).await?;
         Ok(After::Time(DAY))
     })
     .into()
 }
 
 /// Marks the token, or deletes it if it was marked long enough ago.
-async fn retire(client: &Client, secret: &Arc<Value>, now_s: i64) -> Result<(), Error> {
-    let meta = meta::of(secret);
+async fn retire(access: &Access, secret: &Arc<Value>, now_s: i64) -> Result<(), Error> {
+    let (client, meta) = (&access.client, meta::of(secret));
     let tracking = client.api("", "v1", "configmaps").namespace("kube-system").get_opt(TRACKING).await?;
     let since_s = tracking.and_then(|tracking| day_s(text(&tracking, "data.since")));
     if since_s.is_none_or(|since_s| since_s + DAY_S + IDLE_S_MAX > now_s) {
         return Ok(());
     }
     let account = meta.annotation(ACCOUNT).unwrap_or_default();
-    let account = Kind::ServiceAccount.api_in(client, meta.namespace()).get_opt(account).await?;
+    let account = Kind::ServiceAccount.api_in(&access.shared, meta.namespace()).get_opt(account).await?;
     // Only tokens that were created automatically are listed in the account.
     let is_listed =
         |account: Value| list(&account, "secrets").iter().any(|known| text(known, "name") == meta.name());

@@ -1,6 +1,8 @@
 //! Which objects belong to a controller: those that it controls and, after adoption, those that its selector matches.
 //!
-//! Invariant: an object that another one controls is never taken. Source: upstream's `ControllerRefManager`.
+//! Invariants: an object that another one controls is never taken. An owner adopts only after the API server has
+//! confirmed that it is not being deleted: otherwise it would take back what `--cascade=orphan` has just released, and
+//! the garbage collector would delete that. Source: upstream's `ControllerRefManager`.
 
 use std::sync::Arc;
 
@@ -8,9 +10,11 @@ use apimachinery::selector::LabelSelector;
 use apimachinery::{Value, meta};
 use serde_json::json;
 
+use crate::fields::list;
 use crate::kinds::Kind;
-use crate::plan::{Action, Change, Key};
+use crate::plan::{Action, Change, Expected, Key};
 use crate::world::World;
+use crate::{pods, stateful};
 
 /// The selector of a workload; an invalid one matches nothing.
 pub(crate) fn selector(kind: Kind, owner: &Value) -> LabelSelector {
@@ -83,23 +87,35 @@ pub(crate) fn dependents<'a>(
     let owner_meta = meta::of(owner);
     let may_adopt = owner_meta.deletion_timestamp().is_none();
     let mut dependents = Dependents { members: Vec::new(), actions: Vec::new() };
-    for object in world.controlled_by(kind, owner_meta.uid()) {
-        if selector.matches_object(object) || !may_adopt {
+    // StatefulSets may share a selector; the name says to which of them a pod or revision belongs.
+    let has_fitting_name = |object: &Value| owner_kind != Kind::StatefulSet || stateful::names(owner, kind, object);
+    let other_owners = |object: &Value| -> Vec<Value> {
+        let owners = list(object, "metadata.ownerReferences").iter();
+        owners.filter(|reference| reference["uid"] != owner_meta.uid()).cloned().collect()
+    };
+    let with_owners = |object: &Value, owners: Vec<Value>| {
+        let mut changed = object.clone();
+        meta::of_mut(&mut changed).set("ownerReferences", (!owners.is_empty()).then(|| json!(owners)));
+        Action::ownership(kind, changed)
+    };
+    for object in world.dependents(kind, owner) {
+        // A revision that kube-controller-manager has adopted from another set may be the one that the pods name.
+        if selector.matches_object(object) && (kind != Kind::Pod || has_fitting_name(object)) {
             dependents.members.push(object);
-        } else {
-            let mut released = (**object).clone();
-            if let Some(owners) = released["metadata"]["ownerReferences"].as_array_mut() {
-                owners.retain(|reference| reference["uid"] != owner_meta.uid());
-            }
-            dependents.actions.push(Action::update(kind, released));
+        } else if may_adopt {
+            dependents.actions.push(with_owners(object, other_owners(object)));
         }
     }
     if !may_adopt {
         return dependents;
     }
+    let ignores_finished = matches!(owner_kind, Kind::ReplicaSet | Kind::ReplicationController);
     let is_orphan = |object: &&Arc<Value>| {
         let meta = meta::of(object);
-        meta.controller().is_none() && meta.deletion_timestamp().is_none()
+        meta.controller().is_none()
+            && meta.deletion_timestamp().is_none()
+            && has_fitting_name(object)
+            && !(ignores_finished && pods::is_finished(object))
     };
     let orphans: Vec<&Arc<Value>> = match kind {
         Kind::Pod => world.pods_matching(owner_meta.namespace(), &selector).filter(is_orphan).collect(),
@@ -108,14 +124,35 @@ pub(crate) fn dependents<'a>(
             all.filter(|object| selector.matches_object(object)).filter(is_orphan).collect()
         }
     };
-    for orphan in orphans.into_iter().filter(|pod| kind != Kind::Pod || !crate::pods::is_finished(pod)) {
-        let mut adopted = (**orphan).clone();
-        let reference = owner_kind.controls(owner);
-        match adopted["metadata"]["ownerReferences"].as_array_mut() {
-            Some(owners) => owners.push(reference),
-            None => adopted["metadata"]["ownerReferences"] = json!([reference]),
-        }
-        dependents.actions.push(Action::update(kind, adopted));
+    if !orphans.is_empty() {
+        let expected = Expected::Living(owner_meta.uid().to_owned());
+        dependents.actions.push(Action::Confirm { kind: owner_kind, key: Key::of(owner), expected });
+    }
+    for orphan in orphans {
+        let mut owners = other_owners(orphan);
+        owners.push(owner_kind.controls(owner));
+        dependents.actions.push(with_owners(orphan, owners));
     }
     dependents
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, workload};
+
+    #[test]
+    fn an_owner_is_confirmed_before_it_adopts() {
+        let mut cluster = TestCluster::new(0);
+        let set = workload("web", 1, "web:1");
+        let mut pod = set["spec"]["template"].clone();
+        pod["metadata"]["name"] = json!("alone");
+        cluster.create(Kind::Pod, pod).unwrap();
+        let mut set = cluster.create(Kind::ReplicaSet, set).unwrap();
+        let actions = dependents(&cluster.world, Kind::Pod, Kind::ReplicaSet, &set).actions;
+        let [Action::Confirm { expected, .. }, Action::Update { .. }] = &actions[..] else { panic!("{actions:?}") };
+        assert!(expected.holds(Some(&set)) && !expected.holds(None));
+        meta::of_mut(&mut set).set_deletion("2026-01-01T00:00:00Z", 0);
+        assert!(!expected.holds(Some(&set)));
+    }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use apimachinery::Value;
 use apimachinery::selector::LabelSelector;
-use kubeclient::{Api, ApiResource, Client, Error, EventRecorder, EventType, Patch, Served};
+use kubeclient::{Api, ApiResource, Client, Error, EventRecorder, EventType, Served};
 use serde_json::json;
 
 use crate::conditions;
@@ -31,6 +31,8 @@ pub(crate) use pace::ScalingHistories;
 const PERIOD: Duration = Duration::from_secs(15);
 /// Retry interval until the kinds that the server supports are known.
 const SERVED_MS: u64 = 1000;
+
+const CONFLICTS_MAX: usize = 5;
 
 pub(crate) const CONTROLLER: Controller = Controller {
     name: "horizontal-pod-autoscaler-controller",
@@ -64,8 +66,8 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         now: context.now,
         notes: Vec::new(),
     };
-    Action::reporting("autoscale", move |client, recorder| async move {
-        round.run(&client, &recorder).await?;
+    Action::live_with("autoscale", move |access| async move {
+        round.run(&access.client, &access.recorder).await?;
         Ok(After::Time(PERIOD))
     })
     .into()
@@ -207,8 +209,7 @@ impl Round {
         if wanted == current {
             return Ok(());
         }
-        let patch = Patch::Merge(json!({"spec": {"replicas": wanted}}));
-        match api.patch_subresource(name, "scale", &patch).await {
+        match set_replicas(&api, scale, wanted).await {
             Ok(_) => {
                 let message = format!("the HPA controller was able to update the target scale to {wanted}");
                 self.set("AbleToScale", "True", "SucceededRescale", &message);
@@ -338,3 +339,17 @@ impl Round {
 fn group(api_version: &str) -> &str {
     api_version.split_once('/').map_or("", |(group, _)| group)
 }
+
+/// Updates a Scale. Its version also changes with the target's status, so it is read again after a conflict.
+async fn set_replicas(api: &Api, mut scale: Value, replicas: i64) -> Result<(), Error> {
+    let mut conflicts = 0;
+    loop {
+        scale["spec"]["replicas"] = json!(replicas);
+        match api.update_subresource("scale", &scale).await {
+            Err(error) if error.is_conflict() && conflicts < CONFLICTS_MAX => conflicts += 1,
+            result => return result.map(drop),
+        }
+        scale = api.get_subresource(meta::of(&scale).name(), "scale").await?;
+    }
+}
+

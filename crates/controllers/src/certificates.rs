@@ -23,7 +23,7 @@ const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const LEGACY: &str = "kubernetes.io/legacy-unknown";
 const NODES: &str = "system:nodes";
-/// How long a request is kept after its last condition, and without any. Source: upstream's `cleaner.go`.
+/// How long a request is kept after it was issued or refused, and while it waits for that. Source: upstream's `cleaner.go`.
 const DECIDED_S_MAX: i64 = 3600;
 const PENDING_S_MAX: i64 = 24 * 3600;
 
@@ -186,14 +186,28 @@ fn plan_signature(context: &Context<'_>, key: &Key) -> Plan {
     Action::status(Kind::SigningRequest, changed).into()
 }
 
+/// `None` for a request that has only conditions of other types.
+fn kept_until_s(request: &Value) -> Option<i64> {
+    let conditions = list(request, "status.conditions");
+    if conditions.is_empty() {
+        return Some(time::parse_s(meta::of(request).creation_timestamp())? + PENDING_S_MAX);
+    }
+    let end_s = |condition: &Value| {
+        let kept_s = match text(condition, "type") {
+            "Approved" if text(request, "status.certificate").is_empty() => PENDING_S_MAX,
+            "Approved" | "Denied" | "Failed" => DECIDED_S_MAX,
+            _ => return None,
+        };
+        Some(time::parse_s(text(condition, "lastUpdateTime"))? + kept_s)
+    };
+    conditions.iter().filter_map(end_s).min()
+}
+
 fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
     let Some(request) = context.world.get(Kind::SigningRequest, "", &key.name) else {
         return Plan::default();
     };
-    let decided = list(request, "status.conditions").iter();
-    let decided_s = decided.filter_map(|condition| time::parse_s(text(condition, "lastUpdateTime"))).max();
-    let created_s = time::parse_s(meta::of(request).creation_timestamp()).unwrap_or(context.now.wall_s);
-    let end_s = decided_s.map_or(created_s + PENDING_S_MAX, |decided_s| decided_s + DECIDED_S_MAX);
+    let Some(end_s) = kept_until_s(request) else { return Plan::default() };
     if end_s <= context.now.wall_s {
         return Action::delete(Kind::SigningRequest, request).into();
     }
@@ -251,6 +265,20 @@ mod tests {
             assert_eq!(conditions::is_true(object, "Failed"), !refusal.is_empty());
             let last = list(object, "status.conditions").last().unwrap();
             assert_eq!(text(last, "message"), refusal);
+        }
+    }
+
+    #[test]
+    fn a_request_that_waits_for_its_signer_is_kept_for_a_day() {
+        for (condition, certificate, expected) in [
+            ("Approved", "", Some(PENDING_S_MAX)),
+            ("Approved", "issued", Some(DECIDED_S_MAX)),
+            ("Denied", "", Some(DECIDED_S_MAX)),
+            ("Reviewed", "", None),
+        ] {
+            let conditions = json!([{"type": condition, "lastUpdateTime": "1970-01-01T00:00:00Z"}]);
+            let request = json!({"status": {"conditions": conditions, "certificate": certificate}});
+            assert_eq!(kept_until_s(&request), expected, "{request}");
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::plan::{Action, Context, Controller, Key, Plan, Report, controlled};
 use schedule::Schedule;
 
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 /// More missed times than this cause a warning.
 const MISSED_MAX: usize = 100;
 /// Longest timer, because the machine's clock may change.
@@ -42,10 +43,11 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let world = context.world;
     let mut plan = Plan::default();
     let Some(cron) = world.get(Kind::CronJob, &key.namespace, &key.name) else { return plan };
-    let jobs: Vec<&Arc<Value>> = world.controlled_by(Kind::Job, meta::of(cron).uid()).collect();
+    let jobs: Vec<&Arc<Value>> = world.dependents(Kind::Job, cron).collect();
     let is_known = |uid: &Value| jobs.iter().any(|job| *uid == meta::of(job).uid());
     let missing = list(cron, "status.active").iter().find(|known| !is_known(&known["uid"])).cloned();
-    let (ended, mut active): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| has_ended(job));
+    let (ended, running): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| has_ended(job));
+    let (mut active, unexpected): (Vec<_>, Vec<_>) = running.into_iter().partition(|job| is_scheduled(cron, job));
     if text(cron, "spec.concurrencyPolicy") == "Replace" {
         active.retain(|job| !crate::pods::is_terminating(job));
     }
@@ -56,7 +58,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     };
     let mut last_s = time_s(cron, "status.lastScheduleTime");
     if let Some((at_s, zone)) = due {
-        let name = format!("{}-{}", key.name, at_s / 60);
+        let name = job_name(cron, at_s);
         if world.get(Kind::Job, &key.namespace, &name).is_some() {
             last_s = Some(at_s); // created, but the status could not be written
         } else {
@@ -85,6 +87,13 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         let text = format!("Active job went missing: {}", text(&missing, "name"));
         plan.push(Action::event(cron, "MissingJob", text));
     }
+    for job in unexpected.into_iter().filter(|job| context.is_fresh(Kind::Job, job)) {
+        let name = meta::of(job).name();
+        if last_s.is_none_or(|last_s| name != job_name(cron, last_s)) {
+            let text = format!("Saw a job that the controller did not create or forgot: {name}");
+            plan.push(Action::warning(cron, "UnexpectedJob", text));
+        }
+    }
     let status = status(cron, &active, &ended, last_s);
     for job in &ended {
         let was_active = list(cron, "status.active").iter().any(|known| known["uid"] == meta::of(job).uid());
@@ -96,6 +105,19 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     }
     plan.set_status(Kind::CronJob, cron, status);
     plan
+}
+
+fn job_name(cron: &Value, at_s: i64) -> String {
+    format!("{}-{}", meta::of(cron).name(), at_s / 60)
+}
+
+/// Whether this controller has created the job. The concurrency policy does not apply to other jobs, such as those of
+/// `kubectl create job --from`, which earlier releases listed as active.
+fn is_scheduled(cron: &Value, job: &Value) -> bool {
+    let meta = meta::of(job);
+    let is_listed = list(cron, "status.active").iter().any(|known| known["uid"] == meta.uid());
+    let is_latest = time_s(cron, "status.lastScheduleTime").is_some_and(|at_s| meta.name() == job_name(cron, at_s));
+    is_latest || is_listed && meta.annotation(INSTANTIATE) != Some("manual")
 }
 
 /// The latest time that has passed and has no job, with its time zone. Also sets the timer.
@@ -169,7 +191,7 @@ fn clean_up(cron: &Arc<Value>, ended: &[&Arc<Value>]) -> Vec<Action> {
             .iter()
             .filter(|job| conditions::is_true(job, kind) && !crate::pods::is_terminating(job))
             .collect();
-        jobs.sort_by_key(|job| (text(job, "status.startTime").to_owned(), meta::of(job).name().to_owned()));
+        jobs.sort_by_key(|job| (time_s(job, "status.startTime").unwrap_or(i64::MAX), meta::of(job).name().to_owned()));
         let surplus = jobs.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
         actions.extend(jobs.into_iter().take(surplus).map(|job| delete(cron, job)));
     }

@@ -44,7 +44,7 @@ struct SetState<'a> {
     revisions: &'a Revisions<'a>,
     /// Nodes that exist, by name.
     nodes: BTreeMap<&'a str, Node<'a>>,
-    /// Pods of nodes that do not exist.
+    /// Unbound pods for nodes that do not exist. Bound ones are left to pod_garbage.rs, because the node may return.
     stray: Vec<&'a Arc<Value>>,
     now: Now,
 }
@@ -80,7 +80,8 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     for pod in dependents.members {
         match state.nodes.get_mut(node_of(pod)) {
             Some(node) => node.pods.push(pod),
-            None => state.stray.push(pod),
+            None if text(pod, "spec.nodeName").is_empty() && !node_of(pod).is_empty() => state.stray.push(pod),
+            None => {}
         }
     }
     let mut plan = Plan::default();
@@ -90,8 +91,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
             plan.actions = state.update();
         }
     }
-    if plan.actions.is_empty() {
-        plan.set_status(Kind::DaemonSet, set, state.status());
+    let is_idle = plan.actions.is_empty();
+    plan.set_status_if_idle_or_refused(context, Kind::DaemonSet, set, || state.status());
+    if is_idle {
         let hashes: Vec<&str> = state.pods().map(hash_of).collect();
         plan.actions
             .extend(revisions.clean_up(set, |revision| hashes.contains(&revisions::hash_of(revision))));
@@ -213,7 +215,10 @@ impl<'a> SetState<'a> {
                 notes.push(Action::warning(self.set, reason, note));
                 deletes.push(self.delete(pod));
             }
-            running.sort_by_key(|pod| meta::of(pod).creation_timestamp().to_owned());
+            // A bound pod is kept before an older unbound one.
+            running.sort_by_key(|pod| {
+                (text(pod, "spec.nodeName").is_empty(), meta::of(pod).creation_timestamp().to_owned())
+            });
             if running.len() > 1 {
                 deletes.extend(self.surplus(&running).into_iter().map(|pod| self.delete(pod)));
             }

@@ -165,7 +165,7 @@ fn recreate(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
 }
 
 fn has_running_pods(world: &World, set: &Value) -> bool {
-    world.controlled_by(Kind::Pod, meta::of(set).uid()).any(|pod| !pods::is_finished(pod))
+    world.dependents(Kind::Pod, set).any(|pod| !pods::is_finished(pod))
 }
 
 /// The replica set of the deployment's template.

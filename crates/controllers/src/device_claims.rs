@@ -120,7 +120,7 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
             continue;
         }
         // The claim may exist although it is not in the pod's status yet.
-        let mut made = context.world.controlled_by(Kind::ResourceClaim, meta::of(pod).uid());
+        let mut made = context.world.dependents(Kind::ResourceClaim, pod);
         match made.find(|claim| meta::of(claim).annotation(POD_CLAIM) == Some(name)) {
             Some(made) => {
                 let entry = json!({"name": name, "resourceClaimName": meta::of(made).name()});

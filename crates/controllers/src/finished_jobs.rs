@@ -30,6 +30,8 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     if left_s > 0 {
         plan.wake_in_s(left_s);
     } else if !crate::pods::is_terminating(job) {
+        // The time to live may just have been extended.
+        plan.push(Action::confirm_unchanged(Kind::Job, job));
         plan.push(Action::delete(Kind::Job, job));
     }
     plan

@@ -2,7 +2,8 @@
 //!
 //! Invariants: the graph from the watches only suggests objects to check. Decisions are based on the current state of
 //! the object and its owners in the API server, and are executed only if the object has not changed (precondition on
-//! uid and resource version). An owner in another namespace counts as absent.
+//! uid and resource version). An owner in another namespace counts as absent. A cluster-scoped object that names a
+//! namespaced owner is kept.
 //! Not here: the watched kinds (engine/feeds.rs), relations between objects (garbage/graph.rs), the decision for an
 //! object (garbage/decide.rs).
 
@@ -37,16 +38,17 @@ const ORPHAN: &str = "orphan";
 pub(crate) const CONTROLLER: Controller =
     Controller { name: "garbage-collector-controller", watches: &[], affected: |_, _, _| {}, plan };
 
-/// Owners that were not found, with the namespace in which they were expected. Uids are never reused.
+/// References that led to no owner, with the namespace in which it was expected. The uid alone is not enough: a
+/// reference with a wrong name says nothing about the object with that uid.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Absent(Arc<Mutex<BTreeSet<(String, Uid)>>>);
+pub(crate) struct Absent(Arc<Mutex<BTreeSet<(String, Owner)>>>);
 
 impl Absent {
-    fn has(&self, place: &(String, Uid)) -> bool {
+    fn has(&self, place: &(String, Owner)) -> bool {
         self.0.lock().is_ok_and(|absent| absent.contains(place))
     }
 
-    fn insert(&self, place: (String, Uid)) {
+    fn insert(&self, place: (String, Owner)) {
         if let Ok(mut absent) = self.0.lock() {
             if absent.len() >= ABSENT_MAX {
                 absent.clear();
@@ -61,28 +63,37 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(item) = world.graph.get(&key.name) else { return Plan::default() };
     let (item, served, absent) = (item.clone(), world.served.clone(), world.absent.clone());
     let connections = Connections {
-        gone: item
-            .owners
-            .iter()
-            .map(|owner| &owner.uid)
-            .filter(|uid| world.graph.is_gone(uid))
-            .cloned()
-            .collect(),
+        gone: item.owners.iter().filter(|owner| world.graph.is_gone(owner, &item)).cloned().collect(),
         has_dependents: world.graph.has_dependents(&item.uid),
         dependents: if item.orphans { world.graph.dependents(&item.uid) } else { Vec::new() },
         is_blocked: item.deleting && item.foreground && world.graph.is_blocked(&item.uid),
     };
-    Action::live("collect", move |client| async move {
+    let mut plan = Plan { actions: invalid_namespaces(&world.graph, &item), wake_ms: None };
+    plan.push(Action::live("collect", move |client| async move {
         let collection = Collection { client, served, absent, connections };
         collection.collect(&item).await
-    })
-    .into()
+    }));
+    plan
+}
+
+/// Warnings about owners that exist in another namespace.
+fn invalid_namespaces(graph: &Graph, item: &Item) -> Vec<Action> {
+    let namespace = &item.namespace;
+    let is_invalid = |owner: &&Owner| graph.get(&owner.uid).is_some_and(|known| !known.may_own_in(namespace));
+    let warning = |Owner { api_version, kind, name, uid, .. }: &Owner| {
+        let regarding = json!({"apiVersion": item.resource.api_version(), "kind": item.resource.kind,
+            "metadata": {"namespace": namespace, "name": item.name, "uid": *item.uid}});
+        let owner = format!("[{api_version}/{kind}, namespace: {namespace}, name: {name}, uid: {uid}]");
+        let text = format!("ownerRef {owner} does not exist in namespace {namespace:?}");
+        Action::warning(&Arc::new(regarding), "OwnerRefInvalidNamespace", text)
+    };
+    item.owners.iter().filter(is_invalid).map(warning).collect()
 }
 
 /// Relations of an object in the graph.
 struct Connections {
     /// Owners whose deletion was observed.
-    gone: Vec<Uid>,
+    gone: Vec<Owner>,
     has_dependents: bool,
     /// Dependents to release if the object is deleted with orphaning.
     dependents: Vec<Item>,
@@ -159,7 +170,7 @@ impl Collection {
     }
 
     async fn owner_state(&self, item: &Item, owner: &Owner) -> Result<OwnerState, Error> {
-        if self.connections.gone.contains(&owner.uid) {
+        if self.connections.gone.contains(owner) {
             return Ok(OwnerState::Absent); // perhaps its whole kind was removed
         }
         let Some(row) = self.served.find_kind(&owner.api_version, &owner.kind) else {
@@ -175,7 +186,7 @@ impl Collection {
             return Ok(OwnerState::Unknown);
         }
         let namespace = if row.namespaced { item.namespace.as_str() } else { "" };
-        let place = (namespace.to_owned(), owner.uid.clone());
+        let place = (namespace.to_owned(), owner.clone());
         if self.absent.has(&place) {
             return Ok(OwnerState::Absent);
         }

@@ -8,9 +8,11 @@
 //!   deletion, so the pod does not count as failed.
 //!
 //! Source of rules and texts: upstream's `pkg/controller/job`. Not here: counting (jobs/tally.rs), the result of the
-//! job (jobs/verdict.rs), finished jobs (finished_jobs.rs).
+//! job (jobs/verdict.rs), pods without a job (jobs/orphans.rs),
+//! finished jobs (finished_jobs.rs).
 
 mod indexes;
+mod orphans;
 mod policy;
 mod tally;
 mod verdict;
@@ -44,11 +46,14 @@ const BACKOFF_S_MAX: i64 = 600;
 pub(crate) const CONTROLLER: Controller = Controller {
     name: "job-controller",
     watches: &[Kind::Job, Kind::Pod],
-    affected: |world, change, keys| match change.kind {
-        Kind::Job => keys.push(Key::of(change.latest())),
-        _ => adoption::owners(world, Kind::Job, change, keys),
+    affected: |world, change, keys| {
+        match change.kind {
+            Kind::Job => keys.push(Key::of(change.latest())),
+            _ => adoption::owners(world, Kind::Job, change, keys),
+        }
+        orphans::affected(world, change, keys);
     },
-    plan,
+    plan: |context, key| orphans::plan(context.world, key).unwrap_or_else(|| plan(context, key)),
 };
 
 pub(crate) fn has_ended(job: &Value) -> bool {
@@ -86,31 +91,23 @@ fn follow(adoption: Action) -> Action {
 fn release(pod: &Arc<Value>) -> Action {
     let mut released = (**pod).clone();
     meta::of_mut(&mut released).remove_finalizer(FINALIZER);
-    Action::update(Kind::Pod, released)
+    Action::ownership(Kind::Pod, released)
 }
 
 fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let world = context.world;
     let managed =
         |job: &&Arc<Value>| matches!(text(job, "spec.managedBy"), "" | "kubernetes.io/job-controller");
-    let Some(job) = world.get(Kind::Job, &key.namespace, &key.name) else {
-        // A deleted job does not count its pods any more.
-        let of_job = |pod: &&Arc<Value>| {
-            meta::of(pod).controller().is_some_and(|owner| owner.kind == "Job" && owner.name == &*key.name)
-        };
-        let left = world.in_namespace(Kind::Pod, &key.namespace).filter(|pod| is_tracked(pod)).filter(of_job);
-        return Plan { actions: left.map(release).collect(), wake_ms: None };
-    };
-    if !managed(&job) {
+    let Some(job) = world.get(Kind::Job, &key.namespace, &key.name).filter(managed) else {
         return Plan::default();
+    };
+    if has_ended(job) {
+        let left = world.dependents(Kind::Pod, job).filter(|pod| is_tracked(pod));
+        return Plan { actions: left.map(release).collect(), wake_ms: None };
     }
     let dependents = adoption::dependents(world, Kind::Pod, Kind::Job, job);
     if !dependents.actions.is_empty() {
         return Plan { actions: dependents.actions.into_iter().map(follow).collect(), wake_ms: None };
-    }
-    if has_ended(job) {
-        let left = dependents.members.into_iter().filter(|pod| is_tracked(pod));
-        return Plan { actions: left.map(release).collect(), wake_ms: None };
     }
     let run = Run::new(job, dependents.members, context.now);
     run.plan()
@@ -184,12 +181,12 @@ impl<'a> Run<'a> {
         if self.verdict.as_ref().is_some_and(|verdict| !verdict.succeeded) {
             return plan.actions.extend(self.active.iter().map(|pod| delete(pod)));
         }
-        let released: Vec<&&Arc<Value>> = self.active.iter().filter(|pod| !is_tracked(pod)).collect();
-        if !released.is_empty() {
-            return plan.actions.extend(released.into_iter().map(|pod| delete(pod)));
-        }
+        let discard = |pods: &[&Arc<Value>]| -> Vec<Action> {
+            let releases = pods.iter().filter(|pod| is_tracked(pod)).map(|pod| release(pod));
+            releases.chain(pods.iter().map(|pod| delete(pod))).collect()
+        };
         if self.verdict.is_some() || self.is_suspended() {
-            return plan.actions.extend(self.active.iter().map(|pod| release(pod)));
+            return plan.actions.extend(discard(&self.active));
         }
         let active = i64::try_from(self.active.len()).unwrap_or(i64::MAX);
         let parallelism = number(self.job, "spec.parallelism").unwrap_or(1);
@@ -200,7 +197,7 @@ impl<'a> Run<'a> {
         };
         if active > wanted {
             let surplus = usize::try_from(active - wanted).unwrap_or(0).min(BURST_MAX);
-            return plan.actions.extend(self.deletion_order().into_iter().take(surplus).map(release));
+            return plan.actions.extend(discard(&self.deletion_order()[..surplus.min(self.active.len())]));
         }
         let replaces_ended_only = text(self.job, "spec.podReplacementPolicy") == "Failed";
         let missing = wanted - active - if replaces_ended_only { self.terminating } else { 0 };
@@ -238,6 +235,8 @@ impl<'a> Run<'a> {
     fn deletion_order(&self) -> Vec<&'a Arc<Value>> {
         let mut pods = self.active.clone();
         pods::sort_for_deletion(&mut pods, |_| 0);
+        // An interrupted plan may have removed the finalizer of pods that it did not delete.
+        pods.sort_by_key(|pod| is_tracked(pod));
         if is_indexed(self.job) {
             let completions = number(self.job, "spec.completions").unwrap_or(0);
             let mut served = BTreeSet::new();

@@ -74,8 +74,15 @@ impl RemainingContent {
     }
 }
 
+fn awaits_deletion(namespace: &Value) -> bool {
+    meta::of(namespace).deletion_timestamp().is_some() && !list(namespace, "spec.finalizers").is_empty()
+}
+
 /// Deletes the content; returns `true` when the namespace was released.
 async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
+    // The cache may still show an earlier namespace of this name.
+    let namespaces = client.api("", "v1", "namespaces");
+    let Some(ending) = namespaces.get_opt(name).await?.filter(awaits_deletion) else { return Ok(true) };
     let served = client.served().await?;
     let (pods, others): (Vec<&ApiResource>, Vec<&ApiResource>) = served
         .resources
@@ -99,8 +106,8 @@ async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
             break; // pods end before the objects that they use
         }
     }
-    let namespaces = client.api("", "v1", "namespaces");
-    let Some(mut namespace) = namespaces.get_opt(name).await? else { return Ok(true) };
+    let is_same_one = |found: &Value| meta::of(found).uid() == meta::of(&ending).uid();
+    let Some(mut namespace) = namespaces.get_opt(name).await?.filter(is_same_one) else { return Ok(true) };
     let is_done = remaining.is_empty() && served.complete;
     let known = list(&namespace, "status.conditions").to_vec();
     let conditions = described(known.clone(), &remaining, served.complete, now);

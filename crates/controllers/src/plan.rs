@@ -141,6 +141,22 @@ impl Plan {
             self.push(Action::status(kind, changed));
         }
     }
+
+    /// Writes the status if the plan has no actions. If the last plan was refused, it is written before the actions, so
+    /// that it is also current while a quota or a policy refuses them.
+    pub(crate) fn set_status_if_idle_or_refused(
+        &mut self,
+        context: &Context<'_>,
+        kind: Kind,
+        object: &Value,
+        status: impl FnOnce() -> Value,
+    ) {
+        if self.actions.is_empty() || context.failure.is_some_and(|failure| !failure.conflict) {
+            let actions = std::mem::take(&mut self.actions);
+            self.set_status(kind, object, status());
+            self.actions.extend(actions);
+        }
+    }
 }
 
 impl From<Action> for Plan {
@@ -153,6 +169,37 @@ impl From<Action> for Plan {
 pub(crate) enum Part {
     Main,
     Status,
+    /// Owner references and finalizers, by a patch: the roles of most controllers allow no update of a pod.
+    Ownership,
+    /// The status, by a patch, for roles that allow no update of it.
+    PatchedStatus,
+}
+
+/// What the API server must show of an object before a plan goes on.
+#[derive(Clone, Debug)]
+pub(crate) enum Expected {
+    /// The object with this uid exists and is not being deleted.
+    Living(String),
+    /// The object has this resource version.
+    Version(String),
+    /// The object with this uid does not exist.
+    Gone(String),
+    /// No object has the name.
+    Absent,
+}
+
+impl Expected {
+    pub(crate) fn holds(&self, found: Option<&Value>) -> bool {
+        let found = found.map(meta::of);
+        match self {
+            Expected::Living(uid) => {
+                found.is_some_and(|found| found.uid() == uid && found.deletion_timestamp().is_none())
+            }
+            Expected::Version(version) => found.is_some_and(|found| found.resource_version() == version),
+            Expected::Gone(uid) => found.is_none_or(|found| found.uid() != uid),
+            Expected::Absent => found.is_none(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -174,6 +221,13 @@ pub(crate) enum Action {
         object: Arc<Value>,
         grace_period_s: Option<i64>,
         report: Option<Report>,
+    },
+    /// Reads an object, and drops the rest of the plan if the cache was outdated. Each kind has its own watch, so the
+    /// cache of one kind may be behind that of another.
+    Confirm {
+        kind: Kind,
+        key: Key,
+        expected: Expected,
     },
     Event(Note),
     /// Work that needs responses of the API server.
@@ -217,7 +271,17 @@ pub(crate) enum After {
     Time(Duration),
 }
 
-type LiveWork = Box<dyn FnOnce(Client, EventRecorder) -> BoxFuture<'static, Result<After, Error>> + Send>;
+/// What a controller reaches the API server with.
+#[derive(Clone)]
+pub(crate) struct Access {
+    /// Has the identity and the role of the controller.
+    pub(crate) client: Client,
+    /// The client of the watches; only for reading what upstream's controller reads from a shared cache.
+    pub(crate) shared: Client,
+    pub(crate) recorder: EventRecorder,
+}
+
+type LiveWork = Box<dyn FnOnce(Access) -> BoxFuture<'static, Result<After, Error>> + Send>;
 
 pub(crate) struct Live {
     pub(crate) name: &'static str,
@@ -241,6 +305,17 @@ impl Action {
 
     pub(crate) fn status(kind: Kind, object: Value) -> Action {
         Action::Update { kind, part: Part::Status, object }
+    }
+
+    /// Writes the owner references and finalizers of `object`.
+    pub(crate) fn ownership(kind: Kind, object: Value) -> Action {
+        Action::Update { kind, part: Part::Ownership, object }
+    }
+
+    /// Goes on only if the cached `object` is current.
+    pub(crate) fn confirm_unchanged(kind: Kind, object: &Value) -> Action {
+        let expected = Expected::Version(meta::of(object).resource_version().to_owned());
+        Action::Confirm { kind, key: Key::of(object), expected }
     }
 
     /// Dependents are deleted in the background.
@@ -279,18 +354,18 @@ impl Action {
     where
         F: Future<Output = Result<After, Error>> + Send + 'static,
     {
-        Action::Live(Live { name, run: Box::new(move |client, _| Box::pin(run(client))) })
+        Action::live_with(name, move |access| run(access.client))
     }
 
-    /// Like `live`, with events that depend on the responses.
-    pub(crate) fn reporting<F>(
+    /// Like `live`, for work that also records events or reads with the shared client.
+    pub(crate) fn live_with<F>(
         name: &'static str,
-        run: impl FnOnce(Client, EventRecorder) -> F + Send + 'static,
+        run: impl FnOnce(Access) -> F + Send + 'static,
     ) -> Action
     where
         F: Future<Output = Result<After, Error>> + Send + 'static,
     {
-        Action::Live(Live { name, run: Box::new(move |client, recorder| Box::pin(run(client, recorder))) })
+        Action::Live(Live { name, run: Box::new(move |access| Box::pin(run(access))) })
     }
 
     /// Adds events for the owner of a new or deleted object.
@@ -326,6 +401,7 @@ pub(crate) enum Verb {
     Create,
     Update,
     Delete,
+    Confirm,
     Live,
 }
 

@@ -49,7 +49,7 @@ fn plan(kind: Kind, context: &Context<'_>, key: &Key) -> Plan {
     }
     let active: Vec<&Arc<Value>> =
         dependents.members.iter().copied().filter(|pod| pods::is_active(pod)).collect();
-    let failure = context.failure.filter(|failure| !failure.conflict && failure.verb != Verb::Update);
+    let failure = context.failure.filter(|failure| !failure.conflict && matches!(failure.verb, Verb::Create | Verb::Delete));
     let difference = number(set, "spec.replicas").unwrap_or(1) - count_of(active.len());
     let manages = difference != 0 && !pods::is_terminating(set);
     if !manages || failure.is_some() {
@@ -90,12 +90,12 @@ fn count_of(length: usize) -> i64 {
 /// Active pods of all sets with the same controller, such as those of one deployment.
 fn related_pods_by_node<'a>(world: &'a World, set: &'a Arc<Value>) -> HashMap<&'a str, usize> {
     let siblings: Vec<&Arc<Value>> = match meta::of(set).controller() {
-        Some(owner) => world.controlled_by(Kind::ReplicaSet, owner.uid).collect(),
+        Some(owner) => world.controlled_by(Kind::ReplicaSet, meta::of(set).namespace(), owner.uid).collect(),
         None => vec![set],
     };
     let mut nodes = HashMap::new();
     for sibling in siblings {
-        for pod in world.controlled_by(Kind::Pod, meta::of(sibling).uid()).filter(|pod| pods::is_active(pod))
+        for pod in world.dependents(Kind::Pod, sibling).filter(|pod| pods::is_active(pod))
         {
             *nodes.entry(text(pod, "spec.nodeName")).or_default() += 1;
         }

@@ -29,7 +29,14 @@ pub(crate) const CONTROLLER: Controller = Controller {
     watches: &[Kind::StatefulSet, Kind::Pod, Kind::ControllerRevision, Kind::Claim],
     affected: |world, change, keys| match change.kind {
         Kind::StatefulSet => keys.push(Key::of(change.latest())),
-        Kind::Claim => {}
+        Kind::Claim => {
+            if change.differs(&["metadata.ownerReferences"]) {
+                let claim = meta::of(change.latest());
+                let pod_prefix = claim.name().rsplit_once('-').map_or("", |(prefix, _)| prefix);
+                let sets = world.in_namespace(Kind::StatefulSet, claim.namespace());
+                keys.extend(sets.filter(|set| pod_prefix.ends_with(meta::of(set).name())).map(|set| Key::of(set)));
+            }
+        }
         _ => adoption::owners(world, Kind::StatefulSet, change, keys),
     },
     plan,
@@ -68,14 +75,14 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let current = revisions.all.iter().find(named).copied().unwrap_or(revisions.latest);
     let state = SetState::new(set, &revisions, current, dependents.members, context.now);
     let mut plan = Plan { actions: state.act(context), wake_ms: None };
+    let is_idle = plan.actions.is_empty();
     let min_ready_s = count(set, "spec.minReadySeconds");
     let ready = state.pods().map(|pod| &**pod);
     if let Some(seconds) = pods::next_available_in_s(ready, min_ready_s, context.now) {
         plan.wake_in_s(seconds);
     }
-    if plan.actions.is_empty() {
-        let status = state.status();
-        plan.set_status(Kind::StatefulSet, set, status);
+    plan.set_status_if_idle_or_refused(context, Kind::StatefulSet, set, || state.status());
+    if is_idle {
         let is_used = |revision: &Value| {
             let name = meta::of(revision).name();
             name == meta::of(current).name() || state.pods().any(|pod| revision_of(pod) == name)
@@ -83,6 +90,14 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         plan.actions.extend(revisions.clean_up(set, is_used));
     }
     plan
+}
+
+/// Whether a pod or revision has a name that this set would give it.
+pub(crate) fn names(set: &Value, kind: Kind, object: &Value) -> bool {
+    match kind {
+        Kind::Pod => identity::ordinal(set, object).is_some(),
+        _ => meta::of(object).name().rsplit_once('-').is_some_and(|(prefix, _)| prefix == meta::of(set).name()),
+    }
 }
 
 fn revision_of(pod: &Value) -> &str {
@@ -147,12 +162,18 @@ impl<'a> SetState<'a> {
     fn act(&self, context: &Context<'_>) -> Vec<Action> {
         let ordered = text(self.set, "spec.podManagementPolicy") != "Parallel";
         let identity = Identity { set: self.set, world: context.world };
-        let (mut claims, mut actions) = (Vec::new(), Vec::new());
+        let (mut claims, mut actions, mut waits) = (Vec::new(), Vec::new(), false);
         for ordinal in self.wanted.clone() {
             if actions.len() >= BURST_MAX {
                 break;
             }
             match self.replicas.get(&ordinal) {
+                None if identity.has_leaving_claim(ordinal) => {
+                    waits = true;
+                    if ordered {
+                        break;
+                    }
+                }
                 None => {
                     claims.extend(identity.missing_claims(ordinal));
                     let new = identity.pod(ordinal, self.revision_for(ordinal));
@@ -183,7 +204,7 @@ impl<'a> SetState<'a> {
             }
         }
         claims.append(&mut actions);
-        if !claims.is_empty() {
+        if !claims.is_empty() || waits {
             return claims;
         }
         let actions = self.shrink(&identity, ordered);

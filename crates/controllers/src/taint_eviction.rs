@@ -2,12 +2,13 @@
 //!
 //! Source of rules and texts: upstream's `pkg/controller/tainteviction`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use apimachinery::{Value, meta, time};
 use serde_json::json;
 
-use crate::fields::{list, number, text};
+use crate::fields::{list, number, text, time_s};
 use crate::kinds::Kind;
 use crate::plan::{Action, Context, Controller, Key, Now, Plan};
 use crate::{conditions, pods};
@@ -45,13 +46,13 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     if taints.is_empty() {
         return plan;
     }
-    // Taints that users add have no start time.
-    let seen_ms = context.world.seen_ms(Kind::Node, "", &key.name).unwrap_or(0);
-    let seen_s =
-        context.now.wall_s - i64::try_from(context.now.ms.saturating_sub(seen_ms) / 1000).unwrap_or(0);
+    let added_s = |taint: &Value| {
+        let age_ms = context.now.ms.saturating_sub(context.world.taints.arrival_ms(&key.name, taint));
+        time_s(taint, "timeAdded").unwrap_or(context.now.wall_s - i64::try_from(age_ms / 1000).unwrap_or(0))
+    };
     let mut leaving = Vec::new();
     for pod in context.world.pods_on(&key.name).filter(|pod| !pods::is_terminating(pod)) {
-        match tolerated_until_s(pod, &taints, seen_s) {
+        match stays_until_s(pod, &taints, added_s) {
             Some(i64::MAX) => {}
             Some(until_s) if until_s > context.now.wall_s => plan.wake_in_s(until_s - context.now.wall_s),
             _ => leaving.push(pod),
@@ -61,6 +62,42 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         format!("Marking for deletion Pod {}/{}", meta::of(pod).namespace(), meta::of(pod).name())
     });
     plan
+}
+
+/// `None` if the pod does not tolerate one of its node's taints. The first toleration that matches a taint counts, from
+/// the time at which both pod and taint were on the node.
+fn stays_until_s(pod: &Value, taints: &[&Value], added_s: impl Fn(&Value) -> i64) -> Option<i64> {
+    let scheduled = conditions::find(pod, "PodScheduled").and_then(|known| time_s(known, "lastTransitionTime"));
+    let arrived_s = scheduled.or_else(|| time_s(pod, "metadata.creationTimestamp")).unwrap_or(0);
+    taints.iter().try_fold(i64::MAX, |until_s, taint| {
+        let toleration = list(pod, "spec.tolerations").iter().find(|toleration| tolerates(toleration, taint))?;
+        let seconds = number(toleration, "tolerationSeconds").unwrap_or(i64::MAX).max(0);
+        Some(until_s.min(added_s(taint).max(arrived_s).saturating_add(seconds)))
+    })
+}
+
+/// When this process first saw each `NoExecute` taint of a node, because taints that users add have no `timeAdded`.
+#[derive(Debug, Default)]
+pub(crate) struct TaintArrivals(BTreeMap<String, BTreeMap<String, u64>>);
+
+impl TaintArrivals {
+    pub(crate) fn update(&mut self, node: &Value, now_ms: u64) {
+        let name = meta::of(node).name();
+        let known = self.0.remove(name).unwrap_or_default();
+        let arrival = |key: &str| (key.to_owned(), known.get(key).copied().unwrap_or(now_ms));
+        let taints: BTreeMap<String, u64> = evicting(node).map(|taint| arrival(text(taint, "key"))).collect();
+        if !taints.is_empty() {
+            self.0.insert(name.to_owned(), taints);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, node: &Value) {
+        self.0.remove(meta::of(node).name());
+    }
+
+    fn arrival_ms(&self, node: &str, taint: &Value) -> u64 {
+        self.0.get(node).and_then(|taints| taints.get(text(taint, "key"))).copied().unwrap_or(u64::MAX)
+    }
 }
 
 /// The reason for an eviction, for the pod's condition and an event.
@@ -98,7 +135,7 @@ pub(crate) fn disrupted(pod: &Arc<Value>, reason: &str, message: &str, now: Now)
     changed
 }
 
-/// `None` if the pod does not tolerate one of the taints. Taints without a start time count from `seen_s`.
+/// For taints of devices: `None` if the pod does not tolerate one of them. Taints without a start time count from `seen_s`.
 pub(crate) fn tolerated_until_s(pod: &Value, taints: &[&Value], seen_s: i64) -> Option<i64> {
     let mut until_s = i64::MAX;
     for taint in taints {
@@ -127,6 +164,7 @@ pub(crate) fn tolerates(toleration: &Value, taint: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_cluster::TestCluster;
 
     #[test]
     fn a_pod_stays_as_long_as_it_tolerates_every_taint() {
@@ -147,5 +185,28 @@ mod tests {
             let pod = json!({"spec": {"tolerations": tolerations}});
             assert_eq!(tolerated_until_s(&pod, &[&a, &b], 0), expected, "{pod}");
         }
+    }
+
+    #[test]
+    fn toleration_seconds_count_from_when_pod_and_taint_met() {
+        let mut cluster = TestCluster::new(1);
+        let pod = |name: &str| {
+            let toleration = json!({"key": "k", "operator": "Exists", "tolerationSeconds": 20});
+            json!({"metadata": {"name": name}, "spec": {"nodeName": "node-1", "tolerations": [toleration],
+                "containers": [{"name": "c", "image": name}]}})
+        };
+        cluster.create(Kind::Pod, pod("early")).unwrap();
+        cluster.wait_s(100);
+        let taints = json!([{"key": "k", "effect": "NoExecute"}]);
+        cluster.change(Kind::Node, "node-1", |node| node["spec"]["taints"] = taints);
+        cluster.wait_s(15);
+        cluster.touch(Kind::Node, "", "node-1");
+        cluster.create(Kind::Pod, pod("late")).unwrap();
+        cluster.settle();
+        assert_eq!(cluster.pods(), "1 Running early, 1 Running late");
+        cluster.wait_s(15);
+        assert_eq!(cluster.pods(), "1 Running late");
+        cluster.wait_s(15);
+        assert_eq!(cluster.pods(), "");
     }
 }

@@ -134,6 +134,18 @@ impl TestCluster {
         self.end(kind, &object, None);
     }
 
+    /// Deletes an object as `--cascade=orphan` does.
+    pub(crate) fn delete_and_orphan(&mut self, kind: Kind, name: &str) {
+        let owner = self.get(kind, name).clone();
+        for kind in ALL_KINDS {
+            for mut object in self.world.dependents(*kind, &owner).map(|object| (**object).clone()).collect::<Vec<_>>() {
+                meta::of_mut(&mut object).remove("ownerReferences");
+                self.store(*kind, object);
+            }
+        }
+        self.delete(kind, name);
+    }
+
     fn update(&mut self, kind: Kind, part: Part, mut object: Value) -> Result<(), Failure> {
         let key = Key::of(&object);
         let Some(old) = self.world.get(kind, &key.namespace, &key.name).cloned() else {
@@ -149,7 +161,13 @@ impl TestCluster {
                 let changed = object["spec"] != old["spec"];
                 meta::of_mut(&mut object).set_generation(generation + i64::from(changed));
             }
-            Part::Status => object["spec"] = old["spec"].clone(),
+            Part::Status | Part::PatchedStatus => object["spec"] = old["spec"].clone(),
+            Part::Ownership => {
+                let written = std::mem::replace(&mut object, (*old).clone());
+                for field in ["ownerReferences", "finalizers"] {
+                    meta::of_mut(&mut object).set(field, meta::of(&written).field(field).cloned());
+                }
+            }
         }
         if object == *old {
             return Ok(());
@@ -197,8 +215,7 @@ impl TestCluster {
         self.world.remove(kind, object, self.now.ms);
         self.spread(Change { kind, old: Some(object), new: None });
         for kind in ALL_KINDS {
-            let owned: Vec<Arc<Value>> =
-                self.world.controlled_by(*kind, meta::of(object).uid()).cloned().collect();
+            let owned: Vec<Arc<Value>> = self.world.dependents(*kind, object).cloned().collect();
             for object in owned {
                 self.end(*kind, &object, None);
             }
@@ -291,6 +308,10 @@ impl TestCluster {
             }
             Action::Update { kind, part, object } => self.update(kind, part, object)?,
             Action::Delete { kind, object, grace_period_s, .. } => self.end(kind, &object, grace_period_s),
+            Action::Confirm { kind, key, expected } => {
+                let found = self.world.get(kind, &key.namespace, &key.name);
+                assert!(expected.holds(found.map(|found| &**found)), "this cache is never outdated: {expected:?}");
+            }
             Action::Event(note) => self.events.push(format!("{}: {}", note.reason, note.text)),
             Action::Live(_) => {}
         }

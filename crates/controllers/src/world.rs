@@ -1,4 +1,4 @@
-//! The caches of all watched objects, with indexes by controlling owner, node and label.
+//! The caches of all watched objects, with indexes by controlling owner, node, label and volume binding.
 //!
 //! Invariants: pure; only the engine's task changes them. Objects are stored as text, which is shared with the
 //! informers. They are decoded when a plan first reads them, and the decoded form is dropped some time after the last
@@ -21,6 +21,7 @@ use crate::node_ranges::PodRanges;
 use crate::plan::Key;
 use crate::pods;
 use crate::signer::Signer;
+use crate::taint_eviction::TaintArrivals;
 
 const LOST_NODES_MAX: usize = 10_000;
 /// Below this text size, decoded objects are kept even if no plan uses them.
@@ -54,6 +55,8 @@ pub(crate) struct World {
     counts: BTreeMap<(String, String), i64>,
     /// Deleted nodes, with the time of the deletion.
     lost_nodes: BTreeMap<String, u64>,
+    /// When the taints of nodes arrived.
+    pub(crate) taints: TaintArrivals,
 }
 
 #[derive(Debug, Default)]
@@ -85,10 +88,11 @@ pub(crate) enum Wait {
         kind: Kind,
         revision: u64,
     },
-    /// The object was deleted, or at least has another resource version.
+    /// The object is gone, or is being deleted in a later version than this.
     Deletion {
         kind: Kind,
         key: Key,
+        uid: String,
         version: String,
     },
 }
@@ -104,6 +108,7 @@ impl World {
             scalers: autoscaler::ScalingHistories::default(),
             counts: BTreeMap::new(),
             lost_nodes: BTreeMap::new(),
+            taints: TaintArrivals::default(),
         }
     }
 
@@ -119,6 +124,7 @@ impl World {
         let object = text.tree();
         if kind == Kind::Node {
             self.lost_nodes.remove(meta::of(&object).name());
+            self.taints.update(&object, seen_ms);
         }
         let store = self.store_mut(kind);
         let key = Key::of(&object);
@@ -142,6 +148,7 @@ impl World {
                 self.lost_nodes.pop_first();
             }
             self.lost_nodes.insert(meta::of(object).name().to_owned(), now_ms);
+            self.taints.remove(object);
         }
         let store = self.store_mut(kind);
         let key = Key::of(object);
@@ -209,9 +216,11 @@ impl World {
                 let store = self.store(*kind);
                 !store.synced || store.revision >= *revision
             }
-            Wait::Deletion { kind, key, version } => self
-                .get(*kind, &key.namespace, &key.name)
-                .is_none_or(|object| meta::of(object).resource_version() != version),
+            Wait::Deletion { kind, key, uid, version } => {
+                self.get(*kind, &key.namespace, &key.name).map(|object| meta::of(object)).is_none_or(|meta| {
+                    meta.uid() != uid || meta.resource_version() != version && meta.deletion_timestamp().is_some()
+                })
+            }
         }
     }
 
@@ -240,9 +249,30 @@ impl World {
         names.map(|entry| store.tree(entry))
     }
 
-    /// Objects of the kind that the object with this uid controls.
-    pub(crate) fn controlled_by(&self, kind: Kind, uid: &str) -> impl Iterator<Item = &Arc<Value>> {
-        self.store(kind).indexed(&format!("owner/{uid}"))
+    /// Objects of the kind that the object with this uid controls. A reference from another namespace is invalid.
+    pub(crate) fn controlled_by<'a>(
+        &'a self,
+        kind: Kind,
+        namespace: &str,
+        uid: &str,
+    ) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+        self.store(kind).indexed(&format!("owner/{namespace}/{uid}"))
+    }
+
+    /// Objects of the kind that a namespaced `owner` controls.
+    pub(crate) fn dependents<'a>(&'a self, kind: Kind, owner: &Value) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+        self.controlled_by(kind, meta::of(owner).namespace(), meta::of(owner).uid())
+    }
+
+    /// Claims with this `spec.volumeName`.
+    pub(crate) fn claims_naming(&self, volume: &str) -> impl Iterator<Item = &Arc<Value>> {
+        self.store(Kind::Claim).indexed(&format!("volume/{volume}"))
+    }
+
+    /// Volumes whose `spec.claimRef` has the namespace and name of this claim.
+    pub(crate) fn volumes_naming<'a>(&'a self, claim: &Value) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+        let meta = meta::of(claim);
+        self.store(Kind::Volume).indexed(&format!("claim/{}/{}", meta.namespace(), meta.name()))
     }
 
     /// The time at which a node was deleted, if this process observed it.
@@ -347,8 +377,15 @@ impl Store {
 /// The index terms of an object.
 fn terms(kind: Kind, object: &Value) -> Vec<String> {
     let meta = meta::of(object);
-    let mut terms: Vec<String> =
-        meta.controller().map(|owner| format!("owner/{}", owner.uid)).into_iter().collect();
+    let owner = meta.controller().map(|owner| format!("owner/{}/{}", meta.namespace(), owner.uid));
+    let mut terms: Vec<String> = owner.into_iter().collect();
+    if kind == Kind::Claim && !text(object, "spec.volumeName").is_empty() {
+        terms.push(format!("volume/{}", text(object, "spec.volumeName")));
+    }
+    if kind == Kind::Volume && object["spec"]["claimRef"].is_object() {
+        let claim = &object["spec"]["claimRef"];
+        terms.push(format!("claim/{}/{}", text(claim, "namespace"), text(claim, "name")));
+    }
     if kind == Kind::Pod {
         let node = text(object, "spec.nodeName");
         if !node.is_empty() {
@@ -395,7 +432,8 @@ mod tests {
         assert_eq!(names(world.pods_on("n2")), "a");
         assert_eq!(names(world.pods_matching("d", &web)), "b");
         assert_eq!(names(world.pods_matching("d", &LabelSelector::parse("app!=web").unwrap())), "a");
-        assert_eq!(names(world.controlled_by(Kind::Pod, "o1")), "a");
+        assert_eq!(names(world.controlled_by(Kind::Pod, "d", "o1")), "a");
+        assert_eq!(names(world.controlled_by(Kind::Pod, "other", "o1")), "");
         world.remove(Kind::Pod, &pod("a", "n2", "db", "o1", 4).tree(), 0);
         assert_eq!(names(world.pods_on("n2")), "");
         assert_eq!(names(world.all(Kind::Pod)), "b");
@@ -410,7 +448,7 @@ mod tests {
         assert!(!world.has(&created));
         world.apply(Kind::Pod, pod("a", "", "", "", 5), 0);
         assert!(world.has(&created));
-        let gone = Wait::Deletion { kind: Kind::Pod, key: Key::new("d", "a"), version: "5".to_owned() };
+        let gone = Wait::Deletion { kind: Kind::Pod, key: Key::new("d", "a"), uid: "a".to_owned(), version: "5".to_owned() };
         assert!(!world.has(&gone));
         world.remove(Kind::Pod, &pod("a", "", "", "", 6).tree(), 0);
         assert!(world.has(&gone));

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::Value;
 use apimachinery::meta::{self, OwnerReference};
-use kubeclient::{Client, Error, Served};
+use kubeclient::{ApiResource, Client, Error, Served};
 
-use crate::fields::count;
+use crate::fields::{count, list};
 
 /// A workload that controls pods of a budget.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +28,15 @@ impl Workload {
     }
 }
 
+/// Asks discovery, because the controller's role allows reading only the Scale of other kinds.
+async fn has_scale(client: &Client, resource: &ApiResource) -> Result<bool, Error> {
+    let root = if resource.group.is_empty() { "api" } else { "apis" };
+    let document = client.get_raw(&format!("/{root}/{}", resource.api_version())).await?;
+    let document: Value = serde_json::from_slice(&document).unwrap_or_default();
+    let scale = format!("{}/scale", resource.plural);
+    Ok(list(&document, "resources").iter().any(|known| known["name"] == scale))
+}
+
 /// Replicas by uid. The inner error is for the budget's status.
 pub(super) async fn ask(
     client: &Client,
@@ -46,7 +55,7 @@ pub(super) async fn ask(
         let scale: Value = match api.get_subresource(&workload.name, "scale").await {
             Ok(scale) => scale,
             Err(error) if !error.is_not_found() => return Err(error),
-            Err(_) if api.get_opt(&workload.name).await?.is_none() => continue,
+            Err(_) if has_scale(client, resource).await? => continue, // the workload is gone
             Err(_) => {
                 let name = format!("{}.{}", resource.plural, resource.group);
                 return Ok(Err(format!(

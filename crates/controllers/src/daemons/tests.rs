@@ -52,3 +52,33 @@ fn a_rolling_update_replaces_one_node_after_the_other() {
         assert!(meta::of(pod).label("controller-revision-hash").is_some());
     }
 }
+
+#[test]
+fn a_pod_survives_a_node_that_is_registered_again() {
+    let mut cluster = TestCluster::new(1);
+    cluster.create(Kind::DaemonSet, workload("agent", 0, "agent:1")).unwrap();
+    cluster.settle();
+    cluster.delete(Kind::Node, "node-1");
+    cluster.wait_s(30);
+    assert_eq!(cluster.pods(), "1 Running agent:1");
+    cluster.wait_s(30);
+    assert_eq!(cluster.pods(), "", "the node did not return");
+}
+
+#[test]
+fn a_surge_removes_old_pods_from_nodes_that_are_no_longer_tolerated() {
+    let mut cluster = TestCluster::new(3);
+    cluster.change(Kind::Node, "node-1", |node| node["spec"]["taints"] = json!([{"key": "k", "effect": "NoSchedule"}]));
+    let mut agent = workload("agent", 0, "agent:1");
+    agent["spec"]["template"]["spec"]["tolerations"] = json!([{"key": "k", "operator": "Exists"}]);
+    agent["spec"]["updateStrategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}});
+    cluster.create(Kind::DaemonSet, agent).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.pods(), "3 Running agent:1");
+    cluster.change(Kind::DaemonSet, "agent", |agent| {
+        agent["spec"]["template"]["spec"]["tolerations"] = json!([]);
+        set_image(agent, "agent:2");
+    });
+    cluster.settle();
+    assert_eq!(cluster.pods(), "2 Running agent:2");
+}

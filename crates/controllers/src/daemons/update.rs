@@ -30,7 +30,7 @@ impl<'a> SetState<'a> {
         let (new, old): (Vec<_>, Vec<_>) = running.iter().copied().partition(|pod| self.is_updated(pod));
         if self.rolls() && self.limits().1 > 0 && !new.is_empty() && !old.is_empty() {
             let served = new.iter().any(|pod| self.is_available(pod));
-            let kept_old = usize::from(!served && self.is_available(old[0]));
+            let kept_old = usize::from(!served && pods::is_ready(old[0]));
             return old.into_iter().skip(kept_old).chain(new.into_iter().skip(1)).collect();
         }
         running.iter().copied().skip(1).collect()
@@ -79,6 +79,18 @@ impl<'a> SetState<'a> {
         }
         candidates.sort_unstable(); // nodes without a serving pod first
         let room = usize::try_from(surge_max - surging).unwrap_or(0);
-        candidates.into_iter().take(room).map(|(_, name)| self.create(name)).collect()
+        let creates = candidates.into_iter().take(room).map(|(_, name)| self.create(name));
+        creates.chain(self.without_successor().into_iter().map(|pod| self.delete(pod))).collect()
+    }
+
+    /// With a surge: old pods on nodes that the new template excludes, as far as enough others are available.
+    fn without_successor(&self) -> Vec<&'a Arc<Value>> {
+        let serves = |pod: &&Arc<Value>| !pods::is_terminating(pod) && self.is_available(pod);
+        let available = self.nodes.values().filter(|node| node.pods.iter().any(serves)).count();
+        let desired = self.nodes.values().filter(|node| node.should_run).count();
+        let excluded = self.nodes.values().filter(|node| !node.should_run).flat_map(|node| &node.pods).copied();
+        let old = excluded.filter(|pod| !pods::is_terminating(pod) && !self.is_updated(pod));
+        let (serving, useless): (Vec<_>, Vec<_>) = old.partition(serves);
+        useless.into_iter().chain(serving.into_iter().take(available.saturating_sub(desired))).collect()
     }
 }

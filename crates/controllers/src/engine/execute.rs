@@ -11,18 +11,19 @@ use std::time::Duration;
 
 use apimachinery::meta;
 use futures_util::future::join_all;
-use kubeclient::{Client, DeleteOptions, Error, EventRecorder, EventType, Term, Value};
+use kubeclient::{DeleteOptions, Error, EventType, ListOptions, Patch, Term, Value};
+use serde_json::json;
 use tokio::sync::Semaphore;
 
 use crate::kinds::Kind;
-use crate::plan::{Action, After, Failure, Key, Note, Part, Report, Verb};
+use crate::plan::{Access, Action, After, Failure, Key, Note, Part, Report, Verb};
 use crate::world::Wait;
 
 /// Limit of concurrent requests of one plan. The creation of objects starts with one request and doubles the number, so
 /// that an invalid template causes few errors.
 const REQUESTS_AT_ONCE: usize = 16;
 /// Limit of concurrent requests of all plans.
-const REQUESTS_MAX: usize = 48;
+pub(super) const REQUESTS_MAX: usize = 48;
 /// Attempts to create an object, after name conflicts or lost responses.
 const TRIES_MAX: u32 = 40;
 const TRY_PAUSE: Duration = Duration::from_millis(250);
@@ -33,17 +34,10 @@ const NAME_LENGTH_MAX: usize = 63;
 
 #[derive(Clone)]
 pub(super) struct Executor {
-    pub(super) client: Client,
-    pub(super) recorder: EventRecorder,
+    pub(super) access: Access,
     pub(super) term: Term,
     /// One permit per request, because the API server refuses too many at once, including renewals of the Lease.
     pub(super) permits: Arc<Semaphore>,
-}
-
-impl Executor {
-    pub(super) fn new(client: Client, recorder: EventRecorder, term: Term) -> Executor {
-        Executor { client, recorder, term, permits: Arc::new(Semaphore::new(REQUESTS_MAX)) }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -55,15 +49,6 @@ pub(super) struct Outcome {
     pub(super) failure: Option<Failure>,
     /// When to repeat a live action, if it requested that.
     pub(super) again: Option<Duration>,
-}
-
-impl Outcome {
-    /// For a task that panicked; the panic was logged. It is repeated with increasing pauses.
-    pub(super) fn panicked() -> Outcome {
-        let message = "the controller failed while it wrote".to_owned();
-        let failure = Failure { verb: Verb::Live, message, conflict: false };
-        Outcome { failure: Some(failure), ..Outcome::default() }
-    }
 }
 
 /// The result of one action.
@@ -121,7 +106,7 @@ impl Executor {
         }
         match action {
             Action::Event(note) => {
-                note.record(&self.recorder);
+                note.record(&self.access.recorder);
                 Ok(ActionResult::default())
             }
             Action::Create { kind, object, report } => {
@@ -144,7 +129,7 @@ impl Executor {
                     propagation_policy: "Background".to_owned(),
                     ..DeleteOptions::default()
                 };
-                let api = kind.api_in(&self.client, meta.namespace());
+                let api = kind.api_in(&self.access.client, meta.namespace());
                 match api.delete(meta.name(), &options).await {
                     Ok(left) if meta::of(&left).resource_version() == meta.resource_version() => {
                         Ok(ActionResult::default()) // it was being deleted already
@@ -159,13 +144,23 @@ impl Executor {
                         if result.is_ok() {
                             self.report(report, &Ok((*object).clone()));
                         }
-                        let version = meta.resource_version().to_owned();
-                        let wait = Wait::Deletion { kind, key: Key::of(&object), version };
+                        let (uid, version) = (meta.uid().to_owned(), meta.resource_version().to_owned());
+                        let wait = Wait::Deletion { kind, key: Key::of(&object), uid, version };
                         Ok(ActionResult { wait: Some(wait), again: None })
                     }
                 }
             }
-            Action::Live(live) => match (live.run)(self.client.clone(), self.recorder.clone()).await {
+            Action::Confirm { kind, key, expected } => {
+                match kind.api_in(&self.access.client, &key.namespace).get_opt(&key.name).await {
+                    Ok(found) if expected.holds(found.as_ref()) => Ok(ActionResult::default()),
+                    Ok(_) => {
+                        let message = format!("the cache is outdated for {} {}", kind.name(), key.name);
+                        Err(Failure { verb: Verb::Confirm, message, conflict: true })
+                    }
+                    Err(error) => Err(failed(Verb::Confirm, &error)),
+                }
+            }
+            Action::Live(live) => match (live.run)(self.access.clone()).await {
                 Ok(After::Change) => Ok(ActionResult::default()),
                 Ok(After::Time(pause)) => Ok(ActionResult { wait: None, again: Some(pause) }),
                 Err(error) => Err(failed(Verb::Live, &error)),
@@ -174,10 +169,23 @@ impl Executor {
     }
 
     async fn update(&self, kind: Kind, part: Part, object: &Value) -> Result<ActionResult, Failure> {
-        let api = kind.api(&self.client);
+        let meta = meta::of(object);
+        let api = kind.api_in(&self.access.client, meta.namespace());
+        // With the resource version, a patch fails on a changed object as an update does.
+        let mut patch = json!({"metadata": {"uid": meta.uid(), "resourceVersion": meta.resource_version()}});
         let written = match part {
             Part::Main => api.update(object).await,
             Part::Status => api.update_status(object).await,
+            Part::Ownership => {
+                for field in ["ownerReferences", "finalizers"] {
+                    patch["metadata"][field] = object["metadata"][field].clone();
+                }
+                api.patch(meta.name(), &Patch::Merge(patch)).await
+            }
+            Part::PatchedStatus => {
+                patch["status"] = object["status"].clone();
+                api.patch_status(meta.name(), &Patch::Merge(patch)).await
+            }
         };
         match written {
             Ok(new) if meta::of(&new).resource_version() == meta::of(object).resource_version() => {
@@ -189,7 +197,7 @@ impl Executor {
     }
 
     async fn create(&self, kind: Kind, object: &Value) -> Result<Value, Error> {
-        let api = kind.api(&self.client);
+        let api = kind.api(&self.access.client);
         let prefix = meta::of(object).generate_name().to_owned();
         let generates = meta::of(object).name().is_empty() && !prefix.is_empty();
         let mut object = object.clone();
@@ -210,7 +218,11 @@ impl Executor {
                 }
                 Err(error) if error.is_already_exists() && uncertain => {
                     let meta = meta::of(&object);
-                    let found = kind.api_in(&self.client, meta.namespace()).get(meta.name()).await?;
+                    // The roles of some controllers allow them to create a kind, but not to read it.
+                    let field_selector = format!("metadata.name={}", meta.name());
+                    let named = ListOptions { field_selector, ..ListOptions::default() };
+                    let listed = kind.api_in(&self.access.shared, meta.namespace()).list(&named).await?;
+                    let Some(found) = listed.items.into_iter().next() else { return Err(error) };
                     if meta::of(&found).field("ownerReferences") == meta.field("ownerReferences") {
                         return Ok(found);
                     }
@@ -232,7 +244,7 @@ impl Executor {
             Err(error) => (EventType::Warning, failed, error.to_string()),
         };
         let note = Note { regarding, kind, reason: reason.into(), text: text.replace("{}", &filling) };
-        note.record(&self.recorder);
+        note.record(&self.access.recorder);
     }
 }
 
@@ -242,6 +254,7 @@ fn class(action: &Action) -> (Verb, Option<Kind>, Option<Part>) {
         Action::Create { kind, .. } => (Verb::Create, Some(*kind), None),
         Action::Update { kind, part, .. } => (Verb::Update, Some(*kind), Some(*part)),
         Action::Delete { kind, .. } => (Verb::Delete, Some(*kind), None),
+        Action::Confirm { kind, .. } => (Verb::Confirm, Some(*kind), None),
         Action::Event(_) | Action::Live(_) => (Verb::Live, None, None),
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Item {
     pub(crate) orphans: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     pub(crate) api_version: String,
     pub(crate) kind: String,
@@ -61,6 +61,19 @@ impl Item {
         }
     }
 
+    /// Whether an object in `namespace`, which is empty for cluster-scoped ones, may have this one as its owner.
+    pub(crate) fn may_own_in(&self, namespace: &str) -> bool {
+        self.namespace.is_empty() || self.namespace == namespace
+    }
+
+    /// Whether `owner` is a valid reference from `dependent` to this object.
+    fn is_named_by(&self, owner: &Owner, dependent: &Item) -> bool {
+        let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+        self.uid == owner.uid
+            && (&*self.resource.group, &self.resource.kind, &self.name) == (group, &owner.kind, &owner.name)
+            && self.may_own_in(&dependent.namespace)
+    }
+
     /// Whether the owner's foreground deletion waits for this object.
     fn blocks(&self, owner: &Uid) -> bool {
         self.owners.iter().any(|reference| reference.uid == *owner && reference.blocks_deletion)
@@ -77,8 +90,8 @@ pub(crate) struct Graph {
     items: BTreeMap<Uid, Item>,
     dependents: BTreeMap<Uid, BTreeSet<Uid>>,
     suspects: BTreeSet<Uid>,
-    /// Uids of recently deleted objects, which are needed if their kind is removed, too.
-    gone: VecDeque<Uid>,
+    /// Recently deleted objects, which are needed if their kind is removed, too.
+    gone: VecDeque<Item>,
 }
 
 impl Graph {
@@ -100,7 +113,10 @@ impl Graph {
         if begins_to_wait {
             self.suspects.extend(self.dependents.get(&uid).into_iter().flatten().cloned());
         }
-        let leaves = |owner: &Owner| self.items.get(&owner.uid).is_none_or(Item::waits_for_dependents);
+        let leaves = |owner: &Owner| {
+            let known = self.items.get(&owner.uid).filter(|known| known.is_named_by(owner, &item));
+            known.is_none_or(Item::waits_for_dependents)
+        };
         let is_suspect = item.owners.iter().any(leaves) || item.deleting && (item.foreground || item.orphans);
         self.items.insert(uid.clone(), item);
         if is_suspect {
@@ -117,7 +133,7 @@ impl Graph {
         if self.gone.len() >= GONE_MAX {
             self.gone.pop_front();
         }
-        self.gone.push_back(item.uid.clone());
+        self.gone.push_back(item.clone());
         let Some(known) = self.unlink(&item.uid) else { return };
         self.suspects.remove(&item.uid);
         self.suspects.extend(self.dependents.get(&item.uid).into_iter().flatten().cloned());
@@ -141,9 +157,9 @@ impl Graph {
         Some(item)
     }
 
-    /// Whether the deletion of the object with this uid was observed. Uids are never reused.
-    pub(crate) fn is_gone(&self, uid: &Uid) -> bool {
-        self.gone.contains(uid)
+    /// Whether the deletion of this owner of `dependent` was observed. Uids are never reused.
+    pub(crate) fn is_gone(&self, owner: &Owner, dependent: &Item) -> bool {
+        self.gone.iter().any(|gone| gone.is_named_by(owner, dependent))
     }
 
     /// The object with this uid, if it was seen.
@@ -293,6 +309,22 @@ mod tests {
             ("a!<a", "a", false),
         ] {
             assert_eq!(graph(objects).is_blocked(&uid.into()), blocked, "{objects}: {uid}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_reference_is_checked_and_says_nothing_about_its_owner() {
+        let valid = item("child<owner");
+        let [mut elsewhere, mut cluster_scoped, mut misnamed] = [(); 3].map(|()| valid.clone());
+        elsewhere.namespace = "other".to_owned();
+        cluster_scoped.namespace.clear();
+        misnamed.owners[0].kind = "Unknown".to_owned();
+        for (child, is_valid) in [(valid, true), (elsewhere, false), (cluster_scoped, false), (misnamed, false)] {
+            let mut graph = graph("owner");
+            graph.update(child.clone());
+            assert_eq!(suspects(&mut graph).is_empty(), is_valid, "{child:?}");
+            graph.remove(&item("owner"));
+            assert_eq!(graph.is_gone(&child.owners[0], &child), is_valid, "{child:?}");
         }
     }
 

@@ -154,3 +154,71 @@ fn a_cron_job_does_not_start_beside_its_predecessor_if_that_is_forbidden() {
         assert_eq!(cluster.world.all(Kind::Job).count(), jobs, "{policy}");
     }
 }
+
+/// A cluster in which the job `work` has one pod that goes on running, and the name of that pod.
+fn with_running_job() -> (TestCluster, String) {
+    let mut cluster = TestCluster::new(1);
+    cluster.create(Kind::Job, long_job()).unwrap();
+    cluster.settle();
+    let pod = meta::of(cluster.world.all(Kind::Pod).next().unwrap()).name().to_owned();
+    (cluster, pod)
+}
+
+fn long_job() -> Value {
+    job(json!({}), json!({"simulation.binnacle.dev/run-seconds": "100000"}))
+}
+
+#[test]
+fn orphaned_pods_lose_the_tracking_finalizer_and_keep_running() {
+    let (mut cluster, pod) = with_running_job();
+    cluster.delete_and_orphan(Kind::Job, "work");
+    cluster.settle();
+    assert_eq!(meta::of(cluster.get(Kind::Pod, &pod)).finalizers().count(), 0);
+    assert_eq!(cluster.pods(), "1 Running work:1");
+}
+
+#[test]
+fn the_pods_of_a_job_end_when_another_job_takes_its_name() {
+    let (mut cluster, pod) = with_running_job();
+    cluster.delete(Kind::Job, "work");
+    cluster.create(Kind::Job, long_job()).unwrap();
+    cluster.wait_s(60);
+    assert!(cluster.world.get(Kind::Pod, "d", &pod).is_none());
+    assert_eq!(cluster.pods(), "1 Running work:1");
+}
+
+#[test]
+fn a_running_pod_stays_when_somebody_removes_its_finalizer() {
+    let (mut cluster, pod) = with_running_job();
+    let before = cluster.uids(Kind::Pod);
+    cluster.change(Kind::Pod, &pod, |pod| pod["metadata"]["finalizers"] = json!([]));
+    cluster.wait_s(60);
+    assert_eq!(cluster.uids(Kind::Pod), before);
+}
+
+#[test]
+fn a_deleted_pod_without_a_node_counts_as_failed() {
+    let mut cluster = TestCluster::new(0);
+    let spec = json!({"podReplacementPolicy": "Failed", "activeDeadlineSeconds": 5});
+    cluster.create(Kind::Job, job(spec, json!({}))).unwrap();
+    cluster.wait_s(60);
+    assert_eq!(outcome(&cluster), "FailureTarget Failed succeeded=0 failed=1");
+    assert_eq!(cluster.pods(), "");
+}
+
+#[test]
+fn a_job_made_by_hand_from_a_cron_job_is_neither_replaced_nor_waited_for() {
+    for policy in ["Replace", "Forbid"] {
+        let mut cluster = TestCluster::new(1);
+        let spec = json!({"schedule": "* * * * *", "concurrencyPolicy": policy, "jobTemplate": {"spec": long_job()["spec"]}});
+        let cron = cluster.create(Kind::CronJob, json!({"metadata": {"name": "tick"}, "spec": spec})).unwrap();
+        let mut manual = long_job();
+        manual["metadata"]["ownerReferences"] = json!([Kind::CronJob.controls(&cron)]);
+        cluster.create(Kind::Job, manual).unwrap();
+        cluster.wait_s(200);
+        assert_eq!(cluster.world.count(Kind::Job), 2, "{policy}");
+        assert!(meta::of(cluster.get(Kind::Job, "work")).deletion_timestamp().is_none());
+        let active = list(cluster.get(Kind::CronJob, "tick"), "status.active");
+        assert!(matches!(active, [job] if text(job, "name").starts_with("tick-")), "{policy}: {active:?}");
+    }
+}

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use apimachinery::{Value, meta};
 use serde_json::json;
 
-use crate::fields::{at, list, text};
+use crate::fields::{at, flag, list, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, Report};
 use crate::world::World;
 use crate::{pods, revisions};
+
+const OWNERS: &str = "metadata.ownerReferences";
 
 /// The number at the end of a pod's name, if the rest is the set's name.
 pub(super) fn ordinal(set: &Value, pod: &Value) -> Option<i64> {
@@ -96,45 +98,59 @@ impl Identity<'_> {
         missing.map(create).collect()
     }
 
+    fn existing_claims(&self, ordinal: i64) -> impl Iterator<Item = &Arc<Value>> {
+        let namespace = meta::of(self.set).namespace();
+        self.claims(ordinal).filter_map(move |(_, name)| self.world.get(Kind::Claim, namespace, &name))
+    }
+
+    /// Whether the retention policy deletes claims at this event.
+    fn deletes(&self, event: &str) -> bool {
+        text(at(self.set, "spec.persistentVolumeClaimRetentionPolicy"), event) == "Delete"
+    }
+
+    /// Whether a claim for a new pod is being deleted, or will be because it belongs to the pod's predecessor. The pod
+    /// waits for a new claim.
+    pub(super) fn has_leaving_claim(&self, ordinal: i64) -> bool {
+        let pod = self.name(ordinal);
+        self.existing_claims(ordinal).any(|claim| {
+            let is_of_pod = list(claim, OWNERS).iter().any(|owner| refers_to(owner, Kind::Pod, &pod));
+            pods::is_terminating(claim) || is_of_pod && self.deletes("whenScaled")
+        })
+    }
+
     /// The owners of a pod's claims according to the retention policy: the set, or a pod that is being scaled down.
     fn owners(&self, pod: Option<&Value>, condemned: bool) -> Vec<Value> {
-        let deletes =
-            |event: &str| text(at(self.set, "spec.persistentVolumeClaimRetentionPolicy"), event) == "Delete";
-        match pod.filter(|_| condemned && deletes("whenScaled")) {
-            Some(pod) => {
-                let meta = meta::of(pod);
-                vec![json!({"apiVersion": "v1", "kind": "Pod", "name": meta.name(), "uid": meta.uid()})]
-            }
-            None if deletes("whenDeleted") => vec![Kind::StatefulSet.controls(self.set)],
+        match pod.filter(|_| condemned && self.deletes("whenScaled")) {
+            Some(pod) => vec![Kind::Pod.controls(pod)],
+            None if self.deletes("whenDeleted") => vec![Kind::StatefulSet.controls(self.set)],
             None => Vec::new(),
         }
     }
 
-    /// Updates the owners of a pod's claims.
+    /// Updates the owners of a pod's claims. The policy does not apply to a claim that has another controller, or that
+    /// belongs to an earlier set or pod of the same name.
     pub(super) fn claim_owners(&self, pod: &Value, ordinal: i64, condemned: bool) -> Vec<Action> {
-        let wanted = self.owners(Some(pod), condemned);
-        let mut actions = Vec::new();
-        for (_, name) in self.claims(ordinal) {
-            let Some(claim) = self.world.get(Kind::Claim, meta::of(self.set).namespace(), &name) else {
-                continue;
-            };
-            let known = list(claim, "metadata.ownerReferences");
-            let is_ours = |owner: &&Value| {
-                owner["uid"] == meta::of(self.set).uid()
-                    || text(owner, "kind") == "Pod" && text(owner, "apiVersion") == "v1"
-            };
-            let uids = |owners: &mut dyn Iterator<Item = &Value>| -> Vec<String> {
-                owners.map(|owner| text(owner, "uid").to_owned()).collect()
-            };
-            if uids(&mut known.iter().filter(is_ours)) == uids(&mut wanted.iter()) {
-                continue;
+        let (set_meta, pod_meta) = (meta::of(self.set), meta::of(pod));
+        let is_ours = |owner: &&Value| {
+            refers_to(owner, Kind::StatefulSet, set_meta.name()) || refers_to(owner, Kind::Pod, pod_meta.name())
+        };
+        let is_stale = |owner: &&Value| owner["uid"] != set_meta.uid() && owner["uid"] != pod_meta.uid();
+        let update = |claim: &Arc<Value>| {
+            let (ours, others): (Vec<&Value>, Vec<&Value>) = list(claim, OWNERS).iter().partition(is_ours);
+            let has_other_controller = others.iter().any(|owner| flag(owner, "controller"));
+            let wanted = if has_other_controller { Vec::new() } else { self.owners(Some(pod), condemned) };
+            if ours.iter().any(is_stale) || ours.into_iter().eq(&wanted) {
+                return None;
             }
-            let others = known.iter().filter(|owner| !is_ours(owner)).cloned();
-            let owners: Vec<Value> = others.chain(wanted.clone()).collect();
+            let owners: Vec<Value> = others.into_iter().cloned().chain(wanted).collect();
             let mut changed = (**claim).clone();
             meta::of_mut(&mut changed).set("ownerReferences", (!owners.is_empty()).then(|| json!(owners)));
-            actions.push(Action::update(Kind::Claim, changed));
-        }
-        actions
+            Some(Action::update(Kind::Claim, changed))
+        };
+        self.existing_claims(ordinal).filter_map(update).collect()
     }
+}
+
+fn refers_to(owner: &Value, kind: Kind, name: &str) -> bool {
+    owner["kind"] == kind.name() && owner["apiVersion"] == kind.api_version() && owner["name"] == name
 }

@@ -102,3 +102,57 @@ fn a_set_that_is_far_too_large_grows_in_steps() {
     let context = Context { world: &cluster.world, now: Now { wall_s: 0, ms: 0 }, failure: None };
     assert_eq!(super::plan(&context, &Key::new("d", "db")).actions.len(), super::BURST_MAX);
 }
+
+#[test]
+fn a_set_leaves_the_orphans_of_another_set_with_its_selector_alone() {
+    let mut cluster = TestCluster::new(1);
+    let mut green = set(1);
+    green["metadata"]["name"] = json!("green");
+    cluster.create(Kind::StatefulSet, set(1)).unwrap();
+    cluster.create(Kind::StatefulSet, green.clone()).unwrap();
+    cluster.settle();
+    let pods = cluster.uids(Kind::Pod);
+    cluster.delete_and_orphan(Kind::StatefulSet, "green");
+    cluster.settle();
+    assert!(meta::of(cluster.get(Kind::Pod, "green-0")).controller().is_none());
+    cluster.create(Kind::StatefulSet, green).unwrap();
+    cluster.settle();
+    assert_eq!(meta::of(cluster.get(Kind::Pod, "green-0")).controller().unwrap().name, "green");
+    assert_eq!(cluster.uids(Kind::Pod), pods);
+}
+
+/// A set with the policy `Delete` whose claim exists already and has this owner.
+fn with_owned_claim(owner: Value) -> TestCluster {
+    let mut cluster = TestCluster::new(1);
+    let spec = json!({"accessModes": ["ReadWriteOnce"]});
+    let claim = json!({"metadata": {"name": "data-db-0", "ownerReferences": [owner]}, "spec": spec});
+    cluster.create(Kind::Claim, claim).unwrap();
+    let mut db = set(1);
+    db["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": spec}]);
+    db["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete", "whenDeleted": "Delete"});
+    cluster.create(Kind::StatefulSet, db).unwrap();
+    cluster.settle();
+    cluster
+}
+
+#[test]
+fn the_retention_policy_does_not_apply_to_a_claim_with_another_controller() {
+    for kind in ["ConfigMap", "Pod"] {
+        let owner = json!({"apiVersion": "v1", "kind": kind, "name": "operator", "uid": "u", "controller": true});
+        let cluster = with_owned_claim(owner.clone());
+        assert_eq!(members(&cluster), "db-0 db:1");
+        assert_eq!(list(cluster.get(Kind::Claim, "data-db-0"), "metadata.ownerReferences"), [owner]);
+    }
+}
+
+#[test]
+fn a_pod_waits_until_the_claim_of_its_predecessor_is_gone() {
+    let mut cluster = with_owned_claim(json!({"apiVersion": "v1", "kind": "Pod", "name": "db-0", "uid": "earlier"}));
+    assert_eq!(members(&cluster), "");
+    cluster.delete(Kind::Claim, "data-db-0");
+    cluster.settle();
+    assert_eq!(members(&cluster), "");
+    cluster.change(Kind::Claim, "data-db-0", |claim| claim["metadata"]["finalizers"] = json!([]));
+    cluster.settle();
+    assert_eq!(members(&cluster), "db-0 db:1");
+}
