@@ -1,8 +1,8 @@
 //! Removes the finalizer of deleted claims that no pod uses, and of deleted volumes without a claim. The API server
-//! adds it to each, so that nothing is deleted while in use.
+//! adds it to each, so that nothing is deleted while in use; where it is missing, it is added here.
 //!
 //! Invariant: a claim is released only after a list of the pods in its namespace, requested after the deletion began,
-//! contains none that uses it.
+//! contains none that uses it. Source: upstream's `pvcprotection` and `pvprotection`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use apimachinery::meta;
 use kubeclient::{Client, Error, ListOptions};
 use serde_json::Value;
 
-use crate::fields::text;
+use crate::fields::{list, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, After, Change, Context, Controller, Key, Plan};
 use crate::pods;
@@ -38,10 +38,11 @@ pub(crate) const VOLUMES: Controller = Controller {
 fn affected(_: &World, change: &Change<'_>, keys: &mut Vec<Key>) {
     match change.kind {
         Kind::Claim => keys.push(Key::of(change.latest())),
-        // A pod uses its claims from its creation to its end.
-        _ if change.differs(&["status.phase"]) => {
+        _ if change.differs(&["metadata.uid", "metadata.deletionGracePeriodSeconds"]) => {
             let namespace = meta::of(change.latest()).namespace();
-            keys.extend(pods::claims(change.latest()).map(|claim| Key::new(namespace, &claim)));
+            keys.extend(
+                change.old.into_iter().flat_map(pods::claims).map(|claim| Key::new(namespace, &claim)),
+            );
         }
         _ => {}
     }
@@ -52,10 +53,25 @@ fn is_leaving(object: &Value, finalizer: &str) -> bool {
     meta.deletion_timestamp().is_some() && meta.has_finalizer(finalizer)
 }
 
+/// Adds a missing finalizer.
+fn protect(kind: Kind, object: &Value, finalizer: &str) -> Plan {
+    if pods::is_terminating(object) || meta::of(object).has_finalizer(finalizer) {
+        return Plan::default();
+    }
+    let finalizers: Vec<&str> = meta::of(object).finalizers().chain([finalizer]).collect();
+    let mut changed = object.clone();
+    meta::of_mut(&mut changed).set_finalizers(&finalizers);
+    Action::update(kind, changed).into()
+}
+
 fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
-    let claim = context.world.get(Kind::Claim, &key.namespace, &key.name);
-    let Some(claim) = claim.filter(|claim| is_leaving(claim, OF_CLAIM)) else { return Plan::default() };
-    if context.world.in_namespace(Kind::Pod, &key.namespace).any(|pod| uses(pod, &key.name)) {
+    let Some(claim) = context.world.get(Kind::Claim, &key.namespace, &key.name) else {
+        return Plan::default();
+    };
+    if !is_leaving(claim, OF_CLAIM) {
+        return protect(Kind::Claim, claim, OF_CLAIM);
+    }
+    if context.world.in_namespace(Kind::Pod, &key.namespace).any(|pod| uses(pod, claim)) {
         return Plan::default();
     }
     let claim = claim.clone();
@@ -63,9 +79,8 @@ fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
 }
 
 async fn release(client: Client, mut claim: Value) -> Result<After, Error> {
-    let (namespace, name) = (meta::of(&claim).namespace().to_owned(), meta::of(&claim).name().to_owned());
-    let pods = Kind::Pod.api_in(&client, &namespace).list(&ListOptions::default()).await?;
-    if pods.items.iter().any(|pod| uses(pod, &name)) {
+    let pods = Kind::Pod.api_in(&client, meta::of(&claim).namespace()).list(&ListOptions::default()).await?;
+    if pods.items.iter().any(|pod| uses(pod, &claim)) {
         return Ok(After::Time(RECHECK));
     }
     meta::of_mut(&mut claim).remove_finalizer(OF_CLAIM);
@@ -76,8 +91,10 @@ async fn release(client: Client, mut claim: Value) -> Result<After, Error> {
 }
 
 fn plan_volume(context: &Context<'_>, key: &Key) -> Plan {
-    let volume = context.world.get(Kind::Volume, "", &key.name);
-    let Some(volume) = volume.filter(|volume| is_leaving(volume, OF_VOLUME)) else { return Plan::default() };
+    let Some(volume) = context.world.get(Kind::Volume, "", &key.name) else { return Plan::default() };
+    if !is_leaving(volume, OF_VOLUME) {
+        return protect(Kind::Volume, volume, OF_VOLUME);
+    }
     if text(volume, "status.phase") == "Bound" {
         return Plan::default();
     }
@@ -86,9 +103,18 @@ fn plan_volume(context: &Context<'_>, key: &Key) -> Plan {
     Action::update(Kind::Volume, released).into()
 }
 
-/// Whether a running pod uses the claim, by name or as an ephemeral volume.
-fn uses(pod: &Value, claim: &str) -> bool {
-    !pods::is_finished(pod) && pods::claims(pod).any(|name| name == claim)
+/// A pod uses the claims that it names from when it has a node until it is deleted, also after it has ended. The claim
+/// of an ephemeral volume is free once the pod is shut down, because the pod's deletion may wait for that claim.
+fn uses(pod: &Value, claim: &Value) -> bool {
+    let (pod_meta, claim_meta) = (meta::of(pod), meta::of(claim));
+    let is_named = |volume: &Value| text(volume, "persistentVolumeClaim.claimName") == claim_meta.name();
+    let is_ephemeral = || {
+        pod_meta.deletion_grace_period_s() != Some(0)
+            && claim_meta.controller().is_some_and(|owner| owner.uid == pod_meta.uid())
+            && pods::claims(pod).any(|name| name == claim_meta.name())
+    };
+    !text(pod, "spec.nodeName").is_empty()
+        && (list(pod, "spec.volumes").iter().any(is_named) || is_ephemeral())
 }
 
 #[cfg(test)]
@@ -97,12 +123,22 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_claim_is_used_by_pods_that_have_not_ended() {
-        let pod = |phase: &str, volume: Value| json!({"metadata": {"name": "a"}, "spec": {"volumes": [volume]}, "status": {"phase": phase}});
-        let named = || json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
-        assert!(uses(&pod("Pending", named()), "data"));
-        assert!(!uses(&pod("Succeeded", named()), "data"));
-        assert!(!uses(&pod("Running", named()), "other"));
-        assert!(uses(&pod("Running", json!({"name": "own", "ephemeral": {}})), "a-own"));
+    fn a_claim_is_used_by_pods_that_have_a_node() {
+        let named = json!({"name": "v", "persistentVolumeClaim": {"claimName": "a-own"}});
+        let ephemeral = json!({"name": "own", "ephemeral": {}});
+        for (node, phase, grace_s, volume, owner, expected) in [
+            ("n", "Running", None, &named, "", true),
+            ("n", "Succeeded", Some(0), &named, "", true),
+            ("", "Pending", None, &named, "", false),
+            ("n", "Running", None, &json!({"name": "own"}), "pod", false),
+            ("n", "Running", Some(30), &ephemeral, "pod", true),
+            ("n", "Running", Some(0), &ephemeral, "pod", false),
+            ("n", "Running", None, &ephemeral, "other", false),
+        ] {
+            let pod = json!({"metadata": {"name": "a", "uid": "pod", "deletionGracePeriodSeconds": grace_s},
+                "spec": {"nodeName": node, "volumes": [volume]}, "status": {"phase": phase}});
+            let claim = json!({"metadata": {"name": "a-own", "ownerReferences": [{"uid": owner, "controller": true}]}});
+            assert_eq!(uses(&pod, &claim), expected, "{pod} {claim}");
+        }
     }
 }

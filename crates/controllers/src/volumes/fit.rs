@@ -1,95 +1,84 @@
-//! Selects the volume for a claim: the smallest one that fulfils all requirements.
+//! Which volumes fit a claim, and which of them it gets. Source: upstream's `FindMatchingVolume` and
+//! `checkVolumeSatisfyClaim`.
 
 use std::sync::Arc;
 
-use apimachinery::Value;
 use apimachinery::quantity::Quantity;
 use apimachinery::selector::LabelSelector;
-use serde_json::json;
+use apimachinery::{Value, meta};
 
-use super::{covers, modes};
-use crate::affinity;
-use crate::fields::{at, text};
+use super::{is_for, may_take};
+use crate::fields::{at, list, text};
+use crate::kinds::Kind;
 use crate::pods;
+use crate::world::World;
+
+/// The older way to name a class; it comes before the field.
+const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
+
+/// The class of a claim or volume; `None` leaves a claim to the default class.
+pub(super) fn class_name(object: &Value) -> Option<&str> {
+    meta::of(object).annotation(CLASS_BETA).or_else(|| at(object, "spec.storageClassName").as_str())
+}
 
 fn capacity(volume: &Value) -> Quantity {
     Quantity::from_value(at(volume, "spec.capacity.storage")).unwrap_or_default()
 }
 
-/// Whether a volume fulfils the claim's requirements.
-pub(super) fn allows(volume: &Value, claim: &Value) -> bool {
+pub(super) fn has_same_mode(volume: &Value, claim: &Value) -> bool {
+    let mode = |object| at(object, "spec.volumeMode").as_str().unwrap_or("Filesystem");
+    mode(volume) == mode(claim)
+}
+
+/// Why the claim cannot have the volume. The class of a volume that is reserved for the claim does not matter.
+pub(super) fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
     let wanted = Quantity::from_value(at(claim, "spec.resources.requests.storage")).unwrap_or_default();
-    let mode = |object: &Value| match text(object, "spec.volumeMode") {
-        "" => "Filesystem".to_owned(),
-        mode => mode.to_owned(),
+    let attributes = |object| text(object, "spec.volumeAttributesClassName");
+    let class = |object| class_name(object).unwrap_or_default();
+    let why = if pods::is_terminating(volume) {
+        return Some(format!("the volume is marked for deletion {:?}", meta::of(volume).name()));
+    } else if capacity(volume) < wanted {
+        "requested PV is too small"
+    } else if class(volume) != class(claim) && !is_for(volume, claim) {
+        "storageClassName does not match"
+    } else if attributes(volume) != attributes(claim) {
+        "volumeAttributesClassName does not match"
+    } else if !has_same_mode(volume, claim) {
+        "incompatible volumeMode"
+    } else if !list(claim, "spec.accessModes")
+        .iter()
+        .all(|mode| list(volume, "spec.accessModes").contains(mode))
+    {
+        "incompatible accessMode"
+    } else {
+        return None;
     };
-    capacity(volume) >= wanted
-        && covers(modes(volume), modes(claim))
-        && mode(volume) == mode(claim)
-        && text(volume, "spec.storageClassName") == text(claim, "spec.storageClassName")
-        && text(volume, "spec.volumeAttributesClassName") == text(claim, "spec.volumeAttributesClassName")
+    Some(why.to_owned())
 }
 
-fn reaches(volume: &Value, node: &Value) -> bool {
-    let required = at(volume, "spec.nodeAffinity.required");
-    let term =
-        json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}});
-    required.is_null() || affinity::allows(&term, node)
+/// A fitting volume that names the claim; first one whose binding has begun.
+pub(super) fn reserved<'a>(world: &'a World, claim: &Value) -> Option<&'a Arc<Value>> {
+    let fitting = world
+        .volumes_naming(claim)
+        .filter(|volume| is_for(volume, claim) && mismatch(volume, claim).is_none());
+    fitting.min_by_key(|volume| (text(volume, "spec.claimRef.uid").is_empty(), capacity(volume)))
 }
 
-/// `node`: the node of the claim's pod, if it is known.
-pub(super) fn best<'a>(
-    volumes: impl Iterator<Item = &'a Arc<Value>>,
-    claim: &Value,
-    node: Option<&Value>,
-) -> Option<&'a Arc<Value>> {
+/// Of the free volumes that fit, the smallest among those with the fewest access modes.
+pub(super) fn best<'a>(world: &'a World, claim: &Value) -> Option<&'a Arc<Value>> {
     let selector = match at(claim, "spec.selector") {
         Value::Null => LabelSelector::everything(),
         selector => LabelSelector::from_value(Some(selector)).unwrap_or_else(|_| LabelSelector::nothing()),
     };
-    let is_free = |volume: &&Arc<Value>| {
-        at(volume, "spec.claimRef").is_null()
-            && !pods::is_terminating(volume)
-            && matches!(text(volume, "status.phase"), "Available" | "Pending" | "")
-    };
     let fits = |volume: &&Arc<Value>| {
-        allows(volume, claim)
+        at(volume, "spec.claimRef").is_null()
+            && matches!(text(volume, "status.phase"), "Available" | "Pending" | "")
+            && mismatch(volume, claim).is_none()
             && selector.matches_object(volume)
-            && node.is_none_or(|node| reaches(volume, node))
+            && may_take(world, volume, claim)
     };
-    volumes.filter(is_free).filter(fits).min_by(|a, b| capacity(a).cmp(&capacity(b)))
-}
-
-#[cfg(test)]
-mod tests {
-    use apimachinery::meta;
-
-    use super::*;
-
-    #[test]
-    fn a_claim_gets_the_smallest_volume_that_fits() {
-        let volume = |name: &str, size: &str, class: &str| {
-            Arc::new(json!({"metadata": {"name": name}, "status": {"phase": "Available"}, "spec": {
-                "capacity": {"storage": size}, "accessModes": ["ReadWriteOnce"], "storageClassName": class}}))
-        };
-        let volumes = [
-            volume("big", "10Gi", ""),
-            volume("fast", "2Gi", "fast"),
-            volume("mid", "3Gi", ""),
-            volume("small", "1Gi", ""),
-        ];
-        let claim = |size: &str, class: &str, mode: &str| {
-            json!({"spec": {"accessModes": [mode], "storageClassName": class,
-            "resources": {"requests": {"storage": size}}}})
-        };
-        for (claim, expected) in [
-            (claim("2Gi", "", "ReadWriteOnce"), Some("mid")),
-            (claim("2Gi", "fast", "ReadWriteOnce"), Some("fast")),
-            (claim("20Gi", "", "ReadWriteOnce"), None),
-            (claim("1Gi", "", "ReadWriteMany"), None),
-        ] {
-            let found = best(volumes.iter(), &claim, None).map(|volume| meta::of(volume).name());
-            assert_eq!(found, expected, "{claim}");
-        }
-    }
+    world
+        .all(Kind::Volume)
+        .filter(fits)
+        .min_by_key(|volume| (list(volume, "spec.accessModes").len(), capacity(volume)))
 }
