@@ -24,6 +24,7 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 const ZONE: &str = "topology.kubernetes.io/zone";
+const MIRRORING_MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 /// Source: upstream's default of `--max-endpoints-per-slice`.
 const ENDPOINTS_MAX: usize = 100;
 
@@ -125,7 +126,7 @@ fn plan_selected(context: &Context<'_>, key: &Key) -> Plan {
         labels: labels(service),
         trigger: None,
     };
-    slices.trigger = trigger(service, &pods, slices.known(world).into_iter(), context.now);
+    slices.trigger = trigger(service, &pods, known(world, key, slices.manager).into_iter(), context.now);
     slices.reconcile(world, groups)
 }
 
@@ -153,12 +154,21 @@ fn plan_mirrored(context: &Context<'_>, key: &Key) -> Plan {
     let world = context.world;
     let service = world.get(Kind::Service, &key.namespace, &key.name);
     let endpoints = world.get(Kind::Endpoints, &key.namespace, &key.name);
-    let (Some(service), Some(endpoints)) = (service, endpoints) else { return Plan::default() };
+    let is_mirrored = |endpoints: &&Arc<Value>| {
+        let meta = meta::of(endpoints);
+        let is_lock = meta.annotation("control-plane.alpha.kubernetes.io/leader").is_some();
+        service.is_some_and(|service| !selects(service))
+            && !is_lock
+            && meta.label(SKIP_MIRROR) != Some("true")
+    };
+    let Some(endpoints) = endpoints.filter(is_mirrored) else {
+        let stale = known(world, key, MIRRORING_MANAGER).into_iter();
+        return Plan {
+            actions: stale.map(|slice| Action::delete(Kind::EndpointSlice, slice)).collect(),
+            wake_ms: None,
+        };
+    };
     let meta = meta::of(endpoints);
-    let is_lock = meta.annotation("control-plane.alpha.kubernetes.io/leader").is_some();
-    if selects(service) || is_lock || meta.label(SKIP_MIRROR) == Some("true") {
-        return Plan::default();
-    }
     let mut groups = Vec::new();
     for subset in list(endpoints, "subsets") {
         let ports = list(subset, "ports").to_vec();
@@ -181,7 +191,7 @@ fn plan_mirrored(context: &Context<'_>, key: &Key) -> Plan {
     }
     let slices = Slices {
         service: &key.name,
-        manager: "endpointslicemirroring-controller.k8s.io",
+        manager: MIRRORING_MANAGER,
         owner_kind: Kind::Endpoints,
         owner: endpoints,
         labels,
@@ -190,23 +200,22 @@ fn plan_mirrored(context: &Context<'_>, key: &Key) -> Plan {
     slices.reconcile(world, groups)
 }
 
-impl Slices<'_> {
-    /// The slices that exist.
-    fn known<'w>(&self, world: &'w World) -> Vec<&'w Arc<Value>> {
-        let all = world.in_namespace(Kind::EndpointSlice, meta::of(self.owner).namespace());
-        let is_own = |slice: &&Arc<Value>| {
-            let meta = meta::of(slice);
-            meta.label(SERVICE_NAME) == Some(self.service)
-                && meta.label(MANAGED_BY) == Some(self.manager)
-                && meta.deletion_timestamp().is_none()
-        };
-        all.filter(is_own).collect()
-    }
+/// The existing slices of a service that `manager` has made.
+fn known<'w>(world: &'w World, service: &Key, manager: &str) -> Vec<&'w Arc<Value>> {
+    let is_own = |slice: &&Arc<Value>| {
+        let meta = meta::of(slice);
+        meta.label(SERVICE_NAME) == Some(&*service.name)
+            && meta.label(MANAGED_BY) == Some(manager)
+            && meta.deletion_timestamp().is_none()
+    };
+    world.in_namespace(Kind::EndpointSlice, &service.namespace).filter(is_own).collect()
+}
 
+impl Slices<'_> {
     fn reconcile(mut self, world: &World, mut groups: Vec<Group>) -> Plan {
         self.labels[SERVICE_NAME] = json!(self.service);
         self.labels[MANAGED_BY] = json!(self.manager);
-        let mut known = self.known(world);
+        let mut known = known(world, &Key::of(self.owner), self.manager);
         let (mut changed, mut created, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         for group in &mut groups {
             let fits = |slice: &&Arc<Value>| {
