@@ -146,7 +146,16 @@ impl Authenticator {
         parts: &Parts,
         lookup: Lookup<'_>,
     ) -> Result<Arc<User>, Refusal> {
+        let none;
         let certificates = match origin {
+            // The controller manager sends the tokens of its controllers' service accounts.
+            Origin::InProcess(user)
+                if user.name == "system:kube-controller-manager"
+                    && bearer_token(&parts.headers).is_some() =>
+            {
+                none = x509::PeerCertificates::new(Vec::new());
+                &none
+            }
             Origin::InProcess(user) => return Ok(user.clone()),
             Origin::Network { certificates, .. } => certificates,
         };

@@ -7,6 +7,7 @@
 //! Not here: the list of roles (`authz/policy.rs`).
 
 pub(crate) mod described;
+mod retired;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +191,7 @@ async fn ensure_once(server: &ApiServer) -> Result<(), EnsureError> {
     if !create_together(server).await? {
         run(NAMESPACES.iter().map(|name| ensure_namespace(server, name))).await?;
         run(policy::objects().into_iter().map(|wanted| reconcile(server, wanted))).await?;
-        run(policy::RETIRED_BINDINGS.iter().map(|name| retire(server, name))).await?;
+        retired::delete(server).await?;
     }
     let authentication = async { skip_unreadable(ensure_authentication(server).await) };
     let service =
@@ -310,18 +311,6 @@ async fn reconcile(server: &ApiServer, wanted: PolicyObject) -> Result<(), CallE
         }
     }
     Ok(())
-}
-
-/// Deletes a default binding of an earlier release, unless an administrator has changed it.
-async fn retire(server: &ApiServer, name: &str) -> Result<(), CallError> {
-    let found = existing(server, "clusterrolebindings", "", name);
-    if found.is_none_or(|found| found["metadata"]["annotations"][AUTOUPDATE] != "true") {
-        return Ok(());
-    }
-    match call(server, Method::DELETE, &format!("{ROLES}/clusterrolebindings/{name}"), None).await {
-        Err(CallError::Refused { status, .. }) if status.code == 404 => Ok(()),
-        other => other.map(drop),
-    }
 }
 
 /// `found` completed by missing parts of `wanted`; `None` if nothing is missing or it must not be changed.

@@ -67,7 +67,14 @@ fn pod_name(words: &[String]) -> Result<&str> {
 
 /// The stored decision about a pod, with all nodes as far as the caller may read them.
 async fn of_existing(client: &Client, namespace: &str, name: &str) -> Result<(Value, Option<Account>)> {
-    let decision = client.api(GROUP, VERSION, "decisions").namespace(namespace).get_opt(name).await?;
+    let decision = match client.api(GROUP, VERSION, "decisions").namespace(namespace).get_opt(name).await {
+        Err(error) if error.is_forbidden() => bail!(
+            "{error}\nDecisions name nodes, so the roles view, edit and admin do not include them. An administrator \
+             can allow it: `kubectl create rolebinding NAME -n {namespace} --clusterrole binnacle:decision-reader \
+             --user USER`. `kubectl describe pod {name} -n {namespace}` shows the scheduler's summary"
+        ),
+        other => other?,
+    };
     let pod = match client.api("", "v1", "pods").namespace(namespace).get_opt(name).await {
         Err(error) if error.is_forbidden() => None,
         other => other?,

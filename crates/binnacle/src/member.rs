@@ -393,6 +393,18 @@ fn start_controllers(
     tasks: &mut tokio::task::JoinSet<Result<()>>,
 ) {
     let client = local_client(api, "system:kube-controller-manager", &[], "binnacle-controllers");
+    let server = api.clone();
+    let of_account = move |account: &str| {
+        let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system"];
+        local_client(
+            &server,
+            &format!("system:serviceaccount:kube-system:{account}"),
+            &groups,
+            "binnacle-controllers",
+        )
+    };
+    let identities = controllers::Identities::Local(std::sync::Arc::new(of_account));
+    let config = controllers::Config { identities, ..config };
     let nodes = local_client(api, "binnacle:simulated-nodes", &["system:nodes"], "binnacle-nodes");
     let (identity, alone, count) = (plan.name.clone(), plan.is_alone(), plan.simulated_nodes);
     let (parts, ended) = (parts.clone(), ended.clone());

@@ -88,7 +88,8 @@ pub(crate) fn dependents<'a>(
     let may_adopt = owner_meta.deletion_timestamp().is_none();
     let mut dependents = Dependents { members: Vec::new(), actions: Vec::new() };
     // StatefulSets may share a selector; the name says to which of them a pod or revision belongs.
-    let has_fitting_name = |object: &Value| owner_kind != Kind::StatefulSet || stateful::names(owner, kind, object);
+    let has_fitting_name =
+        |object: &Value| owner_kind != Kind::StatefulSet || stateful::names(owner, kind, object);
     let other_owners = |object: &Value| -> Vec<Value> {
         let owners = list(object, "metadata.ownerReferences").iter();
         owners.filter(|reference| reference["uid"] != owner_meta.uid()).cloned().collect()
@@ -150,7 +151,9 @@ mod tests {
         cluster.create(Kind::Pod, pod).unwrap();
         let mut set = cluster.create(Kind::ReplicaSet, set).unwrap();
         let actions = dependents(&cluster.world, Kind::Pod, Kind::ReplicaSet, &set).actions;
-        let [Action::Confirm { expected, .. }, Action::Update { .. }] = &actions[..] else { panic!("{actions:?}") };
+        let [Action::Confirm { expected, .. }, Action::Update { .. }] = &actions[..] else {
+            panic!("{actions:?}")
+        };
         assert!(expected.holds(Some(&set)) && !expected.holds(None));
         meta::of_mut(&mut set).set_deletion("2026-01-01T00:00:00Z", 0);
         assert!(!expected.holds(Some(&set)));

@@ -12,8 +12,8 @@ mod size;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::Value;
 use apimachinery::selector::LabelSelector;
+use apimachinery::{Value, meta};
 use kubeclient::{Api, ApiResource, Client, Error, EventRecorder, EventType, Served};
 use serde_json::json;
 
@@ -352,4 +352,3 @@ async fn set_replicas(api: &Api, mut scale: Value, replicas: i64) -> Result<(), 
         scale = api.get_subresource(meta::of(&scale).name(), "scale").await?;
     }
 }
-

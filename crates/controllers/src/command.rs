@@ -11,7 +11,7 @@ use clap::Parser;
 use kubeclient::{Client, KubeConfig, Transport};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Config, PodRanges, Selection, Signer};
+use crate::{Config, Identities, PodRanges, Selection, Signer};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -46,6 +46,10 @@ struct Flags {
     /// Private key of that CA
     #[arg(long, requires = "cluster_signing_cert_file")]
     cluster_signing_key_file: Option<PathBuf>,
+    /// Each controller acts as its own service account in kube-system [default: if the API server issues and accepts
+    /// their tokens]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    use_service_account_credentials: Option<bool>,
 }
 
 /// Runs until SIGTERM or SIGINT.
@@ -80,6 +84,11 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
         signer,
         controllers: flags.controllers,
         pod_ranges: flags.cluster_cidr,
+        identities: match flags.use_service_account_credentials {
+            None => Identities::Detect,
+            Some(true) => Identities::ServiceAccounts,
+            Some(false) => Identities::Shared,
+        },
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

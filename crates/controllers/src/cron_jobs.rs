@@ -47,7 +47,8 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let is_known = |uid: &Value| jobs.iter().any(|job| *uid == meta::of(job).uid());
     let missing = list(cron, "status.active").iter().find(|known| !is_known(&known["uid"])).cloned();
     let (ended, running): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| has_ended(job));
-    let (mut active, unexpected): (Vec<_>, Vec<_>) = running.into_iter().partition(|job| is_scheduled(cron, job));
+    let (mut active, unexpected): (Vec<_>, Vec<_>) =
+        running.into_iter().partition(|job| is_scheduled(cron, job));
     if text(cron, "spec.concurrencyPolicy") == "Replace" {
         active.retain(|job| !crate::pods::is_terminating(job));
     }
@@ -116,7 +117,8 @@ fn job_name(cron: &Value, at_s: i64) -> String {
 fn is_scheduled(cron: &Value, job: &Value) -> bool {
     let meta = meta::of(job);
     let is_listed = list(cron, "status.active").iter().any(|known| known["uid"] == meta.uid());
-    let is_latest = time_s(cron, "status.lastScheduleTime").is_some_and(|at_s| meta.name() == job_name(cron, at_s));
+    let is_latest =
+        time_s(cron, "status.lastScheduleTime").is_some_and(|at_s| meta.name() == job_name(cron, at_s));
     is_latest || is_listed && meta.annotation(INSTANTIATE) != Some("manual")
 }
 
@@ -191,7 +193,9 @@ fn clean_up(cron: &Arc<Value>, ended: &[&Arc<Value>]) -> Vec<Action> {
             .iter()
             .filter(|job| conditions::is_true(job, kind) && !crate::pods::is_terminating(job))
             .collect();
-        jobs.sort_by_key(|job| (time_s(job, "status.startTime").unwrap_or(i64::MAX), meta::of(job).name().to_owned()));
+        jobs.sort_by_key(|job| {
+            (time_s(job, "status.startTime").unwrap_or(i64::MAX), meta::of(job).name().to_owned())
+        });
         let surplus = jobs.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
         actions.extend(jobs.into_iter().take(surplus).map(|job| delete(cron, job)));
     }

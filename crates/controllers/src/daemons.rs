@@ -80,7 +80,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     for pod in dependents.members {
         match state.nodes.get_mut(node_of(pod)) {
             Some(node) => node.pods.push(pod),
-            None if text(pod, "spec.nodeName").is_empty() && !node_of(pod).is_empty() => state.stray.push(pod),
+            None if text(pod, "spec.nodeName").is_empty() && !node_of(pod).is_empty() => {
+                state.stray.push(pod)
+            }
             None => {}
         }
     }

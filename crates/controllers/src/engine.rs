@@ -1,31 +1,37 @@
 //! Runs controllers: watches update the caches, changes trigger plans, and plans are executed.
 //!
 //! Invariants: this task owns the caches and the queue. A plan for a key is made only after the caches contain the
-//! writes of the previous one. Without changes nothing runs: there are no periodic lists.
+//! writes of the previous one. Without changes nothing runs: there are no periodic lists. A controller
+//! that panics fails for that key, which is tried again; the others go on.
 //! Not here: the plans (the controllers).
 
 mod execute;
+mod failures;
 mod feeds;
 mod queue;
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use apimachinery::{Value, meta};
 use futures_util::FutureExt as _;
-use kubeclient::{Client, EventRecorder, Handover, InformerEvent, Term};
+use kubeclient::{EventRecorder, Handover, InformerEvent, Term};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use self::execute::{Executor, Outcome};
+use self::execute::{Executor, Outcome, REQUESTS_MAX};
+use self::failures::{FailureLog, catch_panic, panicked};
 use self::feeds::{Event, Feeds, Source, Wake};
 use self::queue::{Queue, Task};
 use crate::garbage::{self, Item};
+use crate::identities::Clients;
 use crate::kinds::Kind;
 use crate::names::source;
-use crate::plan::{Change, Context, Controller, Key, Now};
+use crate::plan::{Access, Change, Context, Controller, Key, Now};
 use crate::world::{Settings, World};
 use crate::{pods, quotas};
 
@@ -44,7 +50,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Runs the controllers until the term of leadership ends.
 pub(crate) async fn run(
-    client: Client,
+    clients: Clients,
     recorder: EventRecorder,
     controllers: Vec<&'static Controller>,
     settings: Settings,
@@ -55,12 +61,20 @@ pub(crate) async fn run(
     let position = |wanted: &Controller| controllers.iter().position(|known| known.name == wanted.name);
     let (collector, quotas) = (position(&garbage::CONTROLLER), position(&quotas::CONTROLLER));
     let everything = collector.is_some() || quotas.is_some();
-    let feeds = Feeds::new(client.clone(), &kinds, everything, term.ended().clone());
+    let feeds = Feeds::new(clients.shared.clone(), &kinds, everything, term.ended().clone());
+    let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let executor = |controller: &&Controller| {
+        let (client, recorder) = (clients.of(controller.name), recorder.named(source(controller.name)));
+        let access = Access { client, shared: clients.shared.clone(), recorder };
+        Executor { access, term: term.clone(), permits: permits.clone() }
+    };
     let engine = Engine {
         queue: Queue::new(controllers.len()),
+        executors: controllers.iter().map(executor).collect(),
         controllers,
         world: World::new(settings),
-        executor: Executor::new(client, recorder, term),
+        term,
+        failures: FailureLog::default(),
         running: JoinSet::new(),
         started: Instant::now(),
         waiting_since: None,
@@ -75,7 +89,10 @@ struct Engine {
     controllers: Vec<&'static Controller>,
     world: World,
     queue: Queue,
-    executor: Executor,
+    /// In the order of `controllers`.
+    executors: Vec<Executor>,
+    term: Term,
+    failures: FailureLog,
     running: JoinSet<(Task, Outcome)>,
     started: Instant,
     /// Since when a key has been waiting for its writes.
@@ -90,7 +107,7 @@ struct Engine {
 
 impl Engine {
     async fn run(mut self, mut feeds: Feeds) -> Handover {
-        let ended = self.executor.term.ended().clone();
+        let ended = self.term.ended().clone();
         loop {
             self.collect_garbage(&feeds);
             self.drop_trees();
@@ -214,7 +231,9 @@ impl Engine {
         let mut keys = Vec::new();
         for (controller, row) in self.controllers.iter().enumerate() {
             if row.watches.contains(&kind) {
-                (row.affected)(&self.world, &change, &mut keys);
+                if let Err(failure) = catch_panic(|| (row.affected)(&self.world, &change, &mut keys)) {
+                    self.failures.log(row.name, &Key::of(latest), &failure, 1, now_ms);
+                }
                 keys.drain(..).for_each(|key| self.queue.add(Task { controller, key }));
             }
         }
@@ -271,7 +290,13 @@ impl Engine {
             }
             let now = self.now();
             let context = Context { world, now, failure: failure.as_ref() };
-            let plan = (controllers[task.controller].plan)(&context, &task.key);
+            let plan = match catch_panic(|| (controllers[task.controller].plan)(&context, &task.key)) {
+                Ok(plan) => plan,
+                Err(failure) => {
+                    self.finish(task, Outcome { failure: Some(failure), ..Outcome::default() });
+                    continue;
+                }
+            };
             if let Some(wake_ms) = plan.wake_ms {
                 self.queue.add_at(task.clone(), now.ms + wake_ms);
             }
@@ -281,12 +306,14 @@ impl Engine {
             }
             let controller = self.controllers[task.controller].name;
             debug!(controller, namespace = %task.key.namespace, name = %task.key.name, actions = ?plan.actions.len(), "acts");
-            let mut executor = self.executor.clone();
-            executor.recorder = executor.recorder.named(source(controller));
+            let executor = self.executors[task.controller].clone();
             self.running.spawn(async move {
                 // Without an outcome, the key would count as running for ever.
                 let carried_out = AssertUnwindSafe(executor.carry_out(plan.actions)).catch_unwind();
-                let outcome = carried_out.await.unwrap_or_else(|_| Outcome::panicked());
+                let outcome = carried_out.await.unwrap_or_else(|panic| Outcome {
+                    failure: Some(panicked(&*panic)),
+                    ..Outcome::default()
+                });
                 (task, outcome)
             });
         }
@@ -302,13 +329,8 @@ impl Engine {
         match outcome.failure {
             Some(failure) => {
                 let (controller, key) = (self.controllers[task.controller].name, task.key.clone());
-                let (conflict, error) = (failure.conflict, failure.message.clone());
-                let failures = self.queue.failed(task, outcome.waits, failure, now_ms);
-                if conflict || failures > 1 {
-                    debug!(controller, namespace = %key.namespace, name = %key.name, error, failures, "will try again");
-                } else {
-                    warn!(controller, namespace = %key.namespace, name = %key.name, error, "will try again");
-                }
+                let failures = self.queue.failed(task, outcome.waits, failure.clone(), now_ms);
+                self.failures.log(controller, &key, &failure, failures, now_ms);
             }
             None => {
                 self.queue.done(task, outcome.waits, outcome.progress, now_ms);

@@ -9,6 +9,7 @@
 // Tasks and I/O.
 pub mod command;
 mod engine;
+mod identities;
 mod takeover;
 
 // Functions for writing controllers.
@@ -86,6 +87,7 @@ use tracing::info;
 
 use crate::world::Settings;
 
+pub use identities::{ClientOfAccount, Identities};
 pub use names::Selection;
 pub use node_ranges::PodRanges;
 pub use signer::Signer;
@@ -104,6 +106,7 @@ pub struct Config {
     pub controllers: Selection,
     /// Nodes without a `podCIDR` get a part of these ranges.
     pub pod_ranges: PodRanges,
+    pub identities: Identities,
 }
 
 /// Runs until `shutdown`.
@@ -143,15 +146,13 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
                 return Handover::ReleaseLease;
             },
         }
+        let Some(clients) = ended.run_until_cancelled(config.identities.clients(client.clone())).await else {
+            return Handover::ReleaseLease;
+        };
         let turn = ended.child_token();
         let controllers = config.controllers.controllers();
-        let engine = engine::run(
-            client.clone(),
-            recorder.clone(),
-            controllers,
-            settings.clone(),
-            term.until(turn.clone()),
-        );
+        let engine =
+            engine::run(clients, recorder.clone(), controllers, settings.clone(), term.until(turn.clone()));
         tokio::pin!(engine);
         tokio::select! {
             handover = &mut engine => return handover,

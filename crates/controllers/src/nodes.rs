@@ -17,10 +17,11 @@ use serde_json::json;
 use tracing::{info, warn};
 
 use crate::fields::{list, text};
+use crate::identities::Clients;
 use crate::kinds::Kind;
 use crate::plan::{Action, After, Context, Controller, Key, Now, Plan};
 use crate::world::{Settings, World};
-use crate::{attachments, conditions, engine, pods};
+use crate::{attachments, conditions, engine, pods, volumes};
 
 /// An annotation of a node, or the key of a taint, that makes a simulated node fail until it is removed.
 const FAILED: &str = "simulation.binnacle.dev/failed";
@@ -32,6 +33,7 @@ const FEATURES: &[&str] = &[
     "RestartAllContainersOnContainerExits",
     "UserNamespacesHostNetworkSupport",
 ];
+const KUBELET_VERSION: &str = "v1.36.0-simulated";
 /// Duration of a Lease in seconds.
 const LEASE_S: u32 = 40;
 /// Number of nodes whose Leases are renewed together, so that the store writes them with few syncs.
@@ -83,7 +85,14 @@ pub(crate) async fn run(client: Client, count: u16, term: Term) -> Handover {
     info!(count, "simulated nodes registered");
     let recorder = EventRecorder::start(&client, "kubelet", "simulated", ended).for_controllers();
     let settings = Settings { simulated_nodes: count, ..Settings::default() };
-    engine::run(client, recorder, vec![&KUBELETS, &HEARTBEATS], settings, term).await
+    engine::run(
+        Clients::shared(client),
+        recorder,
+        vec![&KUBELETS, &HEARTBEATS, &volumes::SIMULATED_CLASS],
+        settings,
+        term,
+    )
+    .await
 }
 
 fn name(number: u16) -> String {
@@ -153,7 +162,7 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
             "addresses": [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}],
             "nodeInfo": {"architecture": "amd64", "operatingSystem": "linux", "bootID": "", "machineID": "",
                 "systemUUID": "", "kernelVersion": "", "osImage": "simulated", "kubeProxyVersion": "",
-                "containerRuntimeVersion": "simulated://1", "kubeletVersion": "v1.35.0-simulated"},
+                "containerRuntimeVersion": "simulated://1", "kubeletVersion": KUBELET_VERSION},
         },
     });
     let nodes = Kind::Node.api(client);
@@ -161,6 +170,10 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
         Err(error) if error.is_already_exists() => nodes.get(&name).await?,
         other => other?,
     };
+    if is_simulated(&known) && text(&known, "status.nodeInfo.kubeletVersion") != KUBELET_VERSION {
+        let upgraded = json!({"status": {"nodeInfo": {"kubeletVersion": KUBELET_VERSION}}});
+        nodes.patch_status(&name, &Patch::Merge(upgraded)).await?;
+    }
     if !has_failed(&known) {
         if text(&known, "spec.podCIDR").is_empty() {
             nodes.patch(&name, &Patch::Merge(json!({"spec": node["spec"]}))).await?;

@@ -358,10 +358,7 @@ impl Action {
     }
 
     /// Like `live`, for work that also records events or reads with the shared client.
-    pub(crate) fn live_with<F>(
-        name: &'static str,
-        run: impl FnOnce(Access) -> F + Send + 'static,
-    ) -> Action
+    pub(crate) fn live_with<F>(name: &'static str, run: impl FnOnce(Access) -> F + Send + 'static) -> Action
     where
         F: Future<Output = Result<After, Error>> + Send + 'static,
     {
@@ -403,6 +400,8 @@ pub(crate) enum Verb {
     Delete,
     Confirm,
     Live,
+    /// The controller has panicked.
+    Panic,
 }
 
 /// Why an action failed.

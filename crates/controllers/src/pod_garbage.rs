@@ -25,7 +25,11 @@ pub(crate) const CONTROLLER: Controller = Controller {
     name: "pod-garbage-collector-controller",
     watches: &[Kind::Node, Kind::Pod],
     affected: |world, change, keys| match change.kind {
-        Kind::Node if change.new.is_none() || change.differs(&["spec.taints"]) || is_out_of_service(change.latest()) => {
+        Kind::Node
+            if change.new.is_none()
+                || change.differs(&["spec.taints"])
+                || is_out_of_service(change.latest()) =>
+        {
             keys.push(Key::of(change.latest()));
         }
         Kind::Pod if change.new.is_some() => {
@@ -113,10 +117,12 @@ fn orphans(context: &Context<'_>, key: &Key) -> Plan {
         plan.wake_in_ms(QUARANTINE_MS - age_ms);
         return plan;
     }
-    let marked = |pod: &Arc<Value>| disrupted(pod, "DeletionByPodGC", "PodGC: node no longer exists", context.now);
+    let marked =
+        |pod: &Arc<Value>| disrupted(pod, "DeletionByPodGC", "PodGC: node no longer exists", context.now);
     plan.actions = fail_and_remove(&pods, marked);
     if !plan.actions.is_empty() {
-        plan.actions.insert(0, Action::Confirm { kind: Kind::Node, key: key.clone(), expected: Expected::Absent });
+        plan.actions
+            .insert(0, Action::Confirm { kind: Kind::Node, key: key.clone(), expected: Expected::Absent });
     }
     plan
 }

@@ -49,7 +49,9 @@ fn plan(kind: Kind, context: &Context<'_>, key: &Key) -> Plan {
     }
     let active: Vec<&Arc<Value>> =
         dependents.members.iter().copied().filter(|pod| pods::is_active(pod)).collect();
-    let failure = context.failure.filter(|failure| !failure.conflict && matches!(failure.verb, Verb::Create | Verb::Delete));
+    let failure = context
+        .failure
+        .filter(|failure| !failure.conflict && matches!(failure.verb, Verb::Create | Verb::Delete));
     let difference = number(set, "spec.replicas").unwrap_or(1) - count_of(active.len());
     let manages = difference != 0 && !pods::is_terminating(set);
     if !manages || failure.is_some() {
@@ -95,8 +97,7 @@ fn related_pods_by_node<'a>(world: &'a World, set: &'a Arc<Value>) -> HashMap<&'
     };
     let mut nodes = HashMap::new();
     for sibling in siblings {
-        for pod in world.dependents(Kind::Pod, sibling).filter(|pod| pods::is_active(pod))
-        {
+        for pod in world.dependents(Kind::Pod, sibling).filter(|pod| pods::is_active(pod)) {
             *nodes.entry(text(pod, "spec.nodeName")).or_default() += 1;
         }
     }

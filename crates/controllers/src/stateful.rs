@@ -34,7 +34,9 @@ pub(crate) const CONTROLLER: Controller = Controller {
                 let claim = meta::of(change.latest());
                 let pod_prefix = claim.name().rsplit_once('-').map_or("", |(prefix, _)| prefix);
                 let sets = world.in_namespace(Kind::StatefulSet, claim.namespace());
-                keys.extend(sets.filter(|set| pod_prefix.ends_with(meta::of(set).name())).map(|set| Key::of(set)));
+                keys.extend(
+                    sets.filter(|set| pod_prefix.ends_with(meta::of(set).name())).map(|set| Key::of(set)),
+                );
             }
         }
         _ => adoption::owners(world, Kind::StatefulSet, change, keys),
@@ -96,7 +98,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
 pub(crate) fn names(set: &Value, kind: Kind, object: &Value) -> bool {
     match kind {
         Kind::Pod => identity::ordinal(set, object).is_some(),
-        _ => meta::of(object).name().rsplit_once('-').is_some_and(|(prefix, _)| prefix == meta::of(set).name()),
+        _ => {
+            meta::of(object).name().rsplit_once('-').is_some_and(|(prefix, _)| prefix == meta::of(set).name())
+        }
     }
 }
 

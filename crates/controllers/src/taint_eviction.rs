@@ -67,10 +67,12 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
 /// `None` if the pod does not tolerate one of its node's taints. The first toleration that matches a taint counts, from
 /// the time at which both pod and taint were on the node.
 fn stays_until_s(pod: &Value, taints: &[&Value], added_s: impl Fn(&Value) -> i64) -> Option<i64> {
-    let scheduled = conditions::find(pod, "PodScheduled").and_then(|known| time_s(known, "lastTransitionTime"));
+    let scheduled =
+        conditions::find(pod, "PodScheduled").and_then(|known| time_s(known, "lastTransitionTime"));
     let arrived_s = scheduled.or_else(|| time_s(pod, "metadata.creationTimestamp")).unwrap_or(0);
     taints.iter().try_fold(i64::MAX, |until_s, taint| {
-        let toleration = list(pod, "spec.tolerations").iter().find(|toleration| tolerates(toleration, taint))?;
+        let toleration =
+            list(pod, "spec.tolerations").iter().find(|toleration| tolerates(toleration, taint))?;
         let seconds = number(toleration, "tolerationSeconds").unwrap_or(i64::MAX).max(0);
         Some(until_s.min(added_s(taint).max(arrived_s).saturating_add(seconds)))
     })

@@ -2,7 +2,9 @@
 //! emptiest node, and a clock that tests control.
 //!
 //! Invariants: a write of an outdated version fails, as in the real server. `settle` runs until no plan has any
-//! actions, and fails if that never happens.
+//! actions, and fails if that never happens. An action that the controller's role does not allow fails the test.
+
+mod roles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::fields::{list, text};
 use crate::kinds::Kind;
 use crate::plan::{Action, Change, Context, Controller, Failure, Key, Now, Part, Verb};
 use crate::world::{Settings, World};
-use crate::{affinity, names, nodes, pods};
+use crate::{affinity, names, nodes, pods, volumes};
 
 type Task = (usize, Key);
 
@@ -52,7 +54,7 @@ impl TestCluster {
     pub(crate) fn new(count: u16) -> TestCluster {
         let settings = Settings { simulated_nodes: count, ..Settings::default() };
         let mut controllers: Vec<&'static Controller> = names::ALL.to_vec();
-        controllers.push(&nodes::KUBELETS);
+        controllers.extend([&nodes::KUBELETS, &volumes::SIMULATED_CLASS]);
         let mut cluster = TestCluster {
             world: World::new(settings),
             now: Now { wall_s: 1_800_000_000, ms: 1_000_000 },
@@ -138,7 +140,9 @@ impl TestCluster {
     pub(crate) fn delete_and_orphan(&mut self, kind: Kind, name: &str) {
         let owner = self.get(kind, name).clone();
         for kind in ALL_KINDS {
-            for mut object in self.world.dependents(*kind, &owner).map(|object| (**object).clone()).collect::<Vec<_>>() {
+            for mut object in
+                self.world.dependents(*kind, &owner).map(|object| (**object).clone()).collect::<Vec<_>>()
+            {
                 meta::of_mut(&mut object).remove("ownerReferences");
                 self.store(*kind, object);
             }
@@ -286,6 +290,7 @@ impl TestCluster {
         }
         let before = self.revision;
         for action in plan.actions {
+            roles::check(self.controllers[task.0].name, &action);
             if let Err(failure) = self.carry_out(action) {
                 self.failures.insert(task.clone(), failure);
                 self.dirty.insert(task);
@@ -310,7 +315,10 @@ impl TestCluster {
             Action::Delete { kind, object, grace_period_s, .. } => self.end(kind, &object, grace_period_s),
             Action::Confirm { kind, key, expected } => {
                 let found = self.world.get(kind, &key.namespace, &key.name);
-                assert!(expected.holds(found.map(|found| &**found)), "this cache is never outdated: {expected:?}");
+                assert!(
+                    expected.holds(found.map(|found| &**found)),
+                    "this cache is never outdated: {expected:?}"
+                );
             }
             Action::Event(note) => self.events.push(format!("{}: {}", note.reason, note.text)),
             Action::Live(_) => {}

@@ -218,7 +218,8 @@ impl World {
             }
             Wait::Deletion { kind, key, uid, version } => {
                 self.get(*kind, &key.namespace, &key.name).map(|object| meta::of(object)).is_none_or(|meta| {
-                    meta.uid() != uid || meta.resource_version() != version && meta.deletion_timestamp().is_some()
+                    meta.uid() != uid
+                        || meta.resource_version() != version && meta.deletion_timestamp().is_some()
                 })
             }
         }
@@ -260,7 +261,11 @@ impl World {
     }
 
     /// Objects of the kind that a namespaced `owner` controls.
-    pub(crate) fn dependents<'a>(&'a self, kind: Kind, owner: &Value) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+    pub(crate) fn dependents<'a>(
+        &'a self,
+        kind: Kind,
+        owner: &Value,
+    ) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
         self.controlled_by(kind, meta::of(owner).namespace(), meta::of(owner).uid())
     }
 
@@ -270,7 +275,10 @@ impl World {
     }
 
     /// Volumes whose `spec.claimRef` has the namespace and name of this claim.
-    pub(crate) fn volumes_naming<'a>(&'a self, claim: &Value) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+    pub(crate) fn volumes_naming<'a>(
+        &'a self,
+        claim: &Value,
+    ) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
         let meta = meta::of(claim);
         self.store(Kind::Volume).indexed(&format!("claim/{}/{}", meta.namespace(), meta.name()))
     }
@@ -448,7 +456,12 @@ mod tests {
         assert!(!world.has(&created));
         world.apply(Kind::Pod, pod("a", "", "", "", 5), 0);
         assert!(world.has(&created));
-        let gone = Wait::Deletion { kind: Kind::Pod, key: Key::new("d", "a"), uid: "a".to_owned(), version: "5".to_owned() };
+        let gone = Wait::Deletion {
+            kind: Kind::Pod,
+            key: Key::new("d", "a"),
+            uid: "a".to_owned(),
+            version: "5".to_owned(),
+        };
         assert!(!world.has(&gone));
         world.remove(Kind::Pod, &pod("a", "", "", "", 6).tree(), 0);
         assert!(world.has(&gone));

@@ -58,6 +58,14 @@ impl Client {
         self
     }
 
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    pub(crate) fn with_transport(&self, transport: Transport) -> Client {
+        Client { transport, ..self.clone() }
+    }
+
     /// For programs that have to use what the server warns of, such as deprecated kinds.
     pub fn without_warnings(mut self) -> Client {
         self.logs_warnings = false;

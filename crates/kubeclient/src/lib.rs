@@ -17,6 +17,7 @@ mod informer;
 mod kubeconfig;
 mod leader;
 mod object_text;
+mod service_accounts;
 mod transport;
 mod watch;
 
@@ -30,6 +31,7 @@ pub use informer::{Informer, InformerEvent, InformerOptions};
 pub use kubeconfig::{Cluster, Context, Credentials, KubeConfig, KubeConfigError};
 pub use leader::{Handover, LeaderConfig, LeaderElector, Term};
 pub use object_text::ObjectText;
+pub use service_accounts::ServiceAccounts;
 pub use transport::{
     Endpoint, EndpointError, ExecError, ExecPlugin, ExecVariable, LocalService, Transport, TransportError,
 };

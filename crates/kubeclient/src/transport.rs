@@ -9,6 +9,7 @@ mod identity;
 mod remote;
 mod tls;
 
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
@@ -42,27 +43,48 @@ pub enum TransportError {
 pub struct Transport {
     inner: BoxCloneSyncService<Request<Body>, Response<Body>, TransportError>,
     /// `None` in process.
-    preferred: Option<remote::Preferred>,
+    remote: Option<Arc<remote::Remote>>,
 }
 
 impl Transport {
     /// Connects at the first request, which also reports network errors.
     pub fn connect(endpoint: Endpoint) -> Result<Transport, EndpointError> {
-        let remote = remote::Remote::new(endpoint)?;
-        let preferred = Some(remote.preferred());
-        Ok(Transport { inner: BoxCloneSyncService::new(remote), preferred })
+        remote::Remote::new(endpoint).map(Transport::of_remote)
+    }
+
+    fn of_remote(remote: remote::Remote) -> Transport {
+        Transport { inner: BoxCloneSyncService::new(remote.clone()), remote: Some(Arc::new(remote)) }
+    }
+
+    /// The same servers without token and client certificate. A service in this process has neither.
+    pub(crate) fn without_credentials(&self) -> Transport {
+        self.remote
+            .as_ref()
+            .map_or_else(|| self.clone(), |remote| Transport::of_remote(remote.without_credentials()))
+    }
+
+    /// A transport whose requests go to `send`, which passes them on to this one.
+    pub(crate) fn wrapped(
+        &self,
+        send: impl Fn(Request<Body>) -> <Transport as Service<Request<Body>>>::Future
+        + Clone
+        + Send
+        + Sync
+        + 'static,
+    ) -> Transport {
+        Transport { inner: BoxCloneSyncService::new(tower::service_fn(send)), remote: self.remote.clone() }
     }
 
     /// Calls the service directly. Requests have a path and query but no authority.
     pub fn local(service: LocalService) -> Transport {
         let service = service.map_err(TransportError::Broken);
-        Transport { inner: BoxCloneSyncService::new(service), preferred: None }
+        Transport { inner: BoxCloneSyncService::new(service), remote: None }
     }
 
     /// Sends later requests to the next server.
     pub(crate) fn avoid_current(&self) {
-        if let Some(preferred) = &self.preferred {
-            preferred.avoid_current();
+        if let Some(remote) = &self.remote {
+            remote.preferred().avoid_current();
         }
     }
 

@@ -51,8 +51,11 @@ pub(super) fn rules_of(name: &str) -> Vec<Rule> {
     rules
 }
 
-/// Bindings of earlier releases that granted too much.
-pub(crate) const RETIRED_BINDINGS: &[&str] = &["binnacle:node"];
+/// ClusterRoleBindings of earlier releases that granted too much.
+pub(crate) const RETIRED_BINDINGS: &[&str] = &["binnacle:node", "binnacle:controllers"];
+/// ClusterRoles of earlier releases that granted too much, each with whether it stays while a binding names it.
+pub(crate) const RETIRED_ROLES: &[(&str, bool)] =
+    &[("binnacle:aggregate-to-view", false), ("binnacle:controllers", true)];
 
 fn role(head: &'static str, rules: &[Rule]) -> PolicyObject {
     let mut words = head.split_whitespace();
@@ -205,11 +208,14 @@ mod tests {
         let anonymous = User::anonymous();
         let node = User::new("system:node:n1", &["system:nodes", "system:authenticated"]);
         let simulated = User::new("binnacle:simulated-nodes", &["system:nodes"]);
+        let manager = User::new("system:kube-controller-manager", &["system:authenticated"]);
         let table: &[(&User, &str, &str, &str, &str, bool)] = &[
             (&scheduler, "create", "", "pods", "binding", true),
             (&scheduler, "watch", "", "pods", "", true),
             (&scheduler, "create", "scheduling.binnacle.dev", "decisions", "", true),
             (&scheduler, "get", "", "secrets", "", false),
+            (&manager, "create", "", "serviceaccounts", "token", true),
+            (&manager, "delete", "", "pods", "", false),
             (&jiang, "list", "", "pods", "", false),
             (&jiang, "create", "authorization.k8s.io", "selfsubjectaccessreviews", "", true),
             (&jiang, "create", "authentication.k8s.io", "selfsubjectreviews", "", true),
@@ -266,6 +272,7 @@ mod tests {
         };
         assert!(allowed("view", "get", "pods", "") && !allowed("view", "get", "secrets", ""));
         assert!(allowed("edit", "get", "pods", "") && allowed("edit", "update", "secrets", ""));
+        assert!(!allowed("admin", "get", "decisions", "scheduling.binnacle.dev"), "they name nodes");
         assert!(!allowed("edit", "create", "roles", API_GROUP));
         assert!(allowed("admin", "get", "pods", "") && allowed("admin", "create", "roles", API_GROUP));
         assert!(allowed("cluster-admin", "escalate", "clusterroles", API_GROUP));

@@ -125,3 +125,32 @@ async fn pods_find_every_member_under_an_address_that_they_can_reach() {
     let addresses: Vec<&Value> = endpoints.map(|endpoint| &endpoint["addresses"][0]).collect();
     assert_eq!(addresses, ["192.0.2.1", "192.0.2.2"]);
 }
+
+#[tokio::test]
+async fn a_start_takes_back_the_wide_rights_of_earlier_releases() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let etcd = FakeEtcd::new();
+    let earlier = Member::start(&etcd).await;
+    let default = |name: &str| json!({"name": name, "annotations": {"rbac.authorization.kubernetes.io/autoupdate": "true"}});
+    let rules = json!([{"verbs": ["delete"], "apiGroups": ["*"], "resources": ["*"]}]);
+    let role = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "binnacle:controllers"});
+    let subjects = json!([{"kind": "User", "name": "system:kube-controller-manager"}]);
+    let objects = [
+        ("clusterroles", json!({"metadata": default("binnacle:controllers"), "rules": rules})),
+        ("clusterroles", json!({"metadata": default("binnacle:aggregate-to-view"), "rules": rules})),
+        (
+            "clusterrolebindings",
+            json!({"metadata": default("binnacle:controllers"), "roleRef": role, "subjects": subjects}),
+        ),
+    ];
+    for (plural, object) in &objects {
+        let made = earlier.post(&root(), &format!("{RBAC}/{plural}"), object).await;
+        assert_eq!(made.code, 201, "{}", made.body);
+    }
+    drop(earlier);
+    let member = Member::start(&etcd).await;
+    for (plural, object) in &objects {
+        let path = format!("{RBAC}/{plural}/{}", object["metadata"]["name"].as_str().unwrap());
+        assert_eq!(member.get(&root(), &path).await.code, 404, "{path}");
+    }
+}

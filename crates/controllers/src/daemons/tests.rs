@@ -68,7 +68,9 @@ fn a_pod_survives_a_node_that_is_registered_again() {
 #[test]
 fn a_surge_removes_old_pods_from_nodes_that_are_no_longer_tolerated() {
     let mut cluster = TestCluster::new(3);
-    cluster.change(Kind::Node, "node-1", |node| node["spec"]["taints"] = json!([{"key": "k", "effect": "NoSchedule"}]));
+    cluster.change(Kind::Node, "node-1", |node| {
+        node["spec"]["taints"] = json!([{"key": "k", "effect": "NoSchedule"}])
+    });
     let mut agent = workload("agent", 0, "agent:1");
     agent["spec"]["template"]["spec"]["tolerations"] = json!([{"key": "k", "operator": "Exists"}]);
     agent["spec"]["updateStrategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}});

@@ -88,7 +88,8 @@ impl<'a> SetState<'a> {
         let serves = |pod: &&Arc<Value>| !pods::is_terminating(pod) && self.is_available(pod);
         let available = self.nodes.values().filter(|node| node.pods.iter().any(serves)).count();
         let desired = self.nodes.values().filter(|node| node.should_run).count();
-        let excluded = self.nodes.values().filter(|node| !node.should_run).flat_map(|node| &node.pods).copied();
+        let excluded =
+            self.nodes.values().filter(|node| !node.should_run).flat_map(|node| &node.pods).copied();
         let old = excluded.filter(|pod| !pods::is_terminating(pod) && !self.is_updated(pod));
         let (serving, useless): (Vec<_>, Vec<_>) = old.partition(serves);
         useless.into_iter().chain(serving.into_iter().take(available.saturating_sub(desired))).collect()

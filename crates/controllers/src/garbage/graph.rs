@@ -319,7 +319,9 @@ mod tests {
         elsewhere.namespace = "other".to_owned();
         cluster_scoped.namespace.clear();
         misnamed.owners[0].kind = "Unknown".to_owned();
-        for (child, is_valid) in [(valid, true), (elsewhere, false), (cluster_scoped, false), (misnamed, false)] {
+        for (child, is_valid) in
+            [(valid, true), (elsewhere, false), (cluster_scoped, false), (misnamed, false)]
+        {
             let mut graph = graph("owner");
             graph.update(child.clone());
             assert_eq!(suspects(&mut graph).is_empty(), is_valid, "{child:?}");

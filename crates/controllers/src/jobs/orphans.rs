@@ -13,7 +13,8 @@ use crate::world::World;
 const KEY_PREFIX: &str = "pod/";
 
 pub(super) fn affected(world: &World, change: &Change<'_>, keys: &mut Vec<Key>) {
-    let key = |pod: &Value| Key::new(meta::of(pod).namespace(), &format!("{KEY_PREFIX}{}", meta::of(pod).name()));
+    let key =
+        |pod: &Value| Key::new(meta::of(pod).namespace(), &format!("{KEY_PREFIX}{}", meta::of(pod).name()));
     match (change.kind, change.old, change.new) {
         (Kind::Pod, _, Some(pod)) if is_orphan(world, pod) => keys.push(key(pod)),
         (Kind::Job, Some(old), new) if new.is_none_or(|new| meta::of(new).uid() != meta::of(old).uid()) => {

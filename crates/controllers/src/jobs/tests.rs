@@ -211,7 +211,8 @@ fn a_job_made_by_hand_from_a_cron_job_is_neither_replaced_nor_waited_for() {
     for policy in ["Replace", "Forbid"] {
         let mut cluster = TestCluster::new(1);
         let spec = json!({"schedule": "* * * * *", "concurrencyPolicy": policy, "jobTemplate": {"spec": long_job()["spec"]}});
-        let cron = cluster.create(Kind::CronJob, json!({"metadata": {"name": "tick"}, "spec": spec})).unwrap();
+        let cron =
+            cluster.create(Kind::CronJob, json!({"metadata": {"name": "tick"}, "spec": spec})).unwrap();
         let mut manual = long_job();
         manual["metadata"]["ownerReferences"] = json!([Kind::CronJob.controls(&cron)]);
         cluster.create(Kind::Job, manual).unwrap();

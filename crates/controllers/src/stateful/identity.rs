@@ -132,7 +132,8 @@ impl Identity<'_> {
     pub(super) fn claim_owners(&self, pod: &Value, ordinal: i64, condemned: bool) -> Vec<Action> {
         let (set_meta, pod_meta) = (meta::of(self.set), meta::of(pod));
         let is_ours = |owner: &&Value| {
-            refers_to(owner, Kind::StatefulSet, set_meta.name()) || refers_to(owner, Kind::Pod, pod_meta.name())
+            refers_to(owner, Kind::StatefulSet, set_meta.name())
+                || refers_to(owner, Kind::Pod, pod_meta.name())
         };
         let is_stale = |owner: &&Value| owner["uid"] != set_meta.uid() && owner["uid"] != pod_meta.uid();
         let update = |claim: &Arc<Value>| {

@@ -129,7 +129,8 @@ fn with_owned_claim(owner: Value) -> TestCluster {
     cluster.create(Kind::Claim, claim).unwrap();
     let mut db = set(1);
     db["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": spec}]);
-    db["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete", "whenDeleted": "Delete"});
+    db["spec"]["persistentVolumeClaimRetentionPolicy"] =
+        json!({"whenScaled": "Delete", "whenDeleted": "Delete"});
     cluster.create(Kind::StatefulSet, db).unwrap();
     cluster.settle();
     cluster
@@ -138,7 +139,8 @@ fn with_owned_claim(owner: Value) -> TestCluster {
 #[test]
 fn the_retention_policy_does_not_apply_to_a_claim_with_another_controller() {
     for kind in ["ConfigMap", "Pod"] {
-        let owner = json!({"apiVersion": "v1", "kind": kind, "name": "operator", "uid": "u", "controller": true});
+        let owner =
+            json!({"apiVersion": "v1", "kind": kind, "name": "operator", "uid": "u", "controller": true});
         let cluster = with_owned_claim(owner.clone());
         assert_eq!(members(&cluster), "db-0 db:1");
         assert_eq!(list(cluster.get(Kind::Claim, "data-db-0"), "metadata.ownerReferences"), [owner]);
@@ -147,7 +149,8 @@ fn the_retention_policy_does_not_apply_to_a_claim_with_another_controller() {
 
 #[test]
 fn a_pod_waits_until_the_claim_of_its_predecessor_is_gone() {
-    let mut cluster = with_owned_claim(json!({"apiVersion": "v1", "kind": "Pod", "name": "db-0", "uid": "earlier"}));
+    let mut cluster =
+        with_owned_claim(json!({"apiVersion": "v1", "kind": "Pod", "name": "db-0", "uid": "earlier"}));
     assert_eq!(members(&cluster), "");
     cluster.delete(Kind::Claim, "data-db-0");
     cluster.settle();

@@ -37,6 +37,19 @@ pub(super) enum Stream {
     Tls(Box<TokioIo<TlsStream<TcpStream>>>),
 }
 
+#[derive(Debug)]
+struct NoCertificate;
+
+impl rustls::client::ResolvesClientCert for NoCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[rustls::SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
 impl Connector {
     pub(super) fn with_certificate(&self, certificate: Option<&Arc<CertifiedKey>>) -> Connector {
         let mut connector = self.clone();
@@ -44,6 +57,15 @@ impl Connector {
             let config = Arc::make_mut(config);
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
             config.resumption = Resumption::default(); // a resumed session would keep the previous identity
+        }
+        connector
+    }
+
+    pub(super) fn without_certificate(&self) -> Connector {
+        let mut connector = self.clone();
+        if let Some(config) = connector.tls.as_mut().map(Arc::make_mut) {
+            config.client_auth_cert_resolver = Arc::new(NoCertificate);
+            config.resumption = Resumption::default();
         }
         connector
     }

@@ -110,6 +110,11 @@ impl Remote {
         self.preferred.clone()
     }
 
+    pub(super) fn without_credentials(&self) -> Remote {
+        let connections = Arc::new(Connections::new(self.connections.connector.without_certificate()));
+        Remote { connections, identity: Identity::Fixed(Arc::default()), ..self.clone() }
+    }
+
     pub(super) fn new(endpoint: Endpoint) -> Result<Remote, EndpointError> {
         let servers = endpoint.parse_servers()?;
         let connector = Connector {

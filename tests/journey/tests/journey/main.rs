@@ -239,6 +239,12 @@ async fn a_deployment_is_scaled_while_its_controllers_move(journey: &mut Journey
         other.get(pods).await.ok().filter(|list| count(list) == 2)
     })
     .await?;
+    eventually("the audit log names the controller that has created the pods", || async {
+        let log = journey.cluster.dir.join(&journey.cluster.members[holder].name).join("audit.log");
+        let audit = std::fs::read_to_string(log).ok()?;
+        audit.contains("system:serviceaccount:kube-system:replicaset-controller").then_some(())
+    })
+    .await?;
     // On a connection of its own: the test does not read the watch during the next requests.
     let mut watch = journey.admin((holder + 1) % 3).watch("", "v1", "pods", "default").await?;
     web["spec"]["replicas"] = json!(REPLICAS);
