@@ -284,6 +284,7 @@ impl Round {
         let selector = self.selector(scale)?;
         let (scaler, pods) = (self.scaler.clone(), self.pods.clone());
         let workload = Workload {
+            tolerated: size::tolerated(&self.scaler),
             pods: pods.iter().filter(|pod| selector.matches_object(pod)).collect(),
             spec_replicas: count(scale, "spec.replicas"),
             status_replicas: count(scale, "status.replicas"),

@@ -16,12 +16,11 @@ use crate::kinds::Kind;
 use crate::plan::{Action, Context, Controller, Key, Now, Plan, Report};
 use crate::revisions::{self, Revisions};
 use crate::taint_eviction::tolerates;
+use crate::world::World;
 use crate::{adoption, affinity, pods};
 
 /// Pods created or deleted by one plan.
 const BURST_MAX: usize = 250;
-/// Pause before a failed pod is replaced.
-const FAILED_PAUSE_S: i64 = 1;
 
 pub(crate) const CONTROLLER: Controller = Controller {
     name: "daemonset-controller",
@@ -88,7 +87,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     }
     let mut plan = Plan::default();
     if !pods::is_terminating(set) {
-        state.manage(&mut plan);
+        state.manage(world, &mut plan);
         if plan.actions.is_empty() {
             plan.actions = state.update();
         }
@@ -182,7 +181,7 @@ impl<'a> SetState<'a> {
     }
 
     /// Creates missing pods and deletes superfluous ones.
-    fn manage(&self, plan: &mut Plan) {
+    fn manage(&self, world: &World, plan: &mut Plan) {
         let (mut notes, mut creates, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
         deletes
             .extend(self.stray.iter().filter(|pod| !pods::is_terminating(pod)).map(|pod| self.delete(pod)));
@@ -196,11 +195,9 @@ impl<'a> SetState<'a> {
             let (finished, mut running): (Vec<_>, Vec<_>) =
                 living.into_iter().partition(|pod| pods::is_finished(pod));
             for pod in finished {
-                let ended_s = crate::conditions::find(pod, "Ready")
-                    .and_then(|ready| crate::fields::time_s(ready, "lastTransitionTime"));
-                let left_s = ended_s.map_or(0, |ended_s| ended_s + FAILED_PAUSE_S - self.now.wall_s);
-                if left_s > 0 {
-                    plan.wake_in_s(left_s);
+                let left_ms = world.observed.kept_until_ms(pod).saturating_sub(self.now.ms);
+                if left_ms > 0 {
+                    plan.wake_in_ms(left_ms);
                     continue;
                 }
                 let (reason, how) = match text(pod, "status.phase") {

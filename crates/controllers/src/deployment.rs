@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::equality::{Quantities, find_template};
 use crate::fields::{at, count, flag, number, share, text};
 use crate::kinds::Kind;
-use crate::plan::{Action, Context, Controller, Key, Plan, controlled};
+use crate::plan::{Action, Context, Controller, Key, Plan, Verb, controlled};
 use crate::world::World;
 use crate::{adoption, hash, pods};
 
@@ -174,7 +174,8 @@ fn create(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
     let template = &deployment["spec"]["template"];
     let collisions = count(deployment, "status.collisionCount");
     let hash = hash::of(template, collisions);
-    let name = format!("{}-{hash}", meta::of(deployment).name());
+    let prefix = meta::of(deployment).name();
+    let name = format!("{}-{hash}", prefix.get(..pods::NAME_LENGTH_MAX - 1 - hash.len()).unwrap_or(prefix));
     if context.world.get(Kind::ReplicaSet, meta::of(deployment).namespace(), &name).is_some() {
         // Another template has the same hash, or the set has another owner.
         let mut counted = (**deployment).clone();
@@ -194,7 +195,14 @@ fn create(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
         set["spec"]["minReadySeconds"] = json!(min_ready_s);
     }
     history::annotate_new(rollout, &mut set);
-    let mut actions = vec![Action::create(Kind::ReplicaSet, set.clone())];
+    let mut actions = Vec::new();
+    if let Some(failure) = context.failure.filter(|failure| failure.verb == Verb::Create && !failure.conflict)
+    {
+        let text = format!("Failed to create new replica set {name:?}: {}", failure.message);
+        actions.extend(status::refused(context.now, rollout, &text));
+        actions.push(Action::warning(deployment, "ReplicaSetCreateError", text));
+    }
+    actions.push(Action::create(Kind::ReplicaSet, set.clone()));
     if size > 0 {
         let text = format!("Scaled up replica set {name} from 0 to {size}");
         actions.push(Action::event(deployment, "ScalingReplicaSet", text));

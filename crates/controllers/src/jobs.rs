@@ -33,6 +33,7 @@ use verdict::Verdict;
 const FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
+const INDEX_IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 /// Pods created or deleted by one plan.
 const BURST_MAX: usize = 500;
 /// Limit of indexes examined by one plan. A job may have billions; with a failure limit per index it has no more than
@@ -66,6 +67,19 @@ fn is_indexed(job: &Value) -> bool {
 
 fn index_of(pod: &Value) -> Option<i64> {
     meta::of(pod).annotation(INDEX)?.parse().ok()
+}
+
+/// The counted and the ignored failures of the pod's index before it.
+fn failures_before(pod: &Value) -> (i64, i64) {
+    let read =
+        |key| meta::of(pod).annotation(key).and_then(|text| text.parse::<i32>().ok()).map_or(0, i64::from);
+    (read(INDEX_FAILURES), read(INDEX_IGNORED_FAILURES))
+}
+
+/// How many pods of its index came before this one.
+fn attempt(pod: &Value) -> i64 {
+    let (counted, ignored) = failures_before(pod);
+    counted + ignored
 }
 
 fn is_tracked(pod: &Value) -> bool {
@@ -305,11 +319,19 @@ impl<'a> Run<'a> {
             .set_annotation(INDEX, &index.to_string())
             .set_label(INDEX, &index.to_string());
         if number(self.job, "spec.backoffLimitPerIndex").is_some() {
-            let failed = self.pods.iter().filter(|pod| index_of(pod) == Some(index) && !pods::is_active(pod));
-            let before =
-                failed.filter_map(|pod| meta::of(pod).annotation(INDEX_FAILURES)?.parse::<i64>().ok()).max();
-            let failures = before.map_or(0, |before| before + 1);
-            meta::of_mut(&mut pod).set_annotation(INDEX_FAILURES, &failures.to_string());
+            let earlier =
+                self.pods.iter().filter(|pod| index_of(pod) == Some(index) && !pods::is_active(pod));
+            let last = earlier.max_by_key(|pod| attempt(pod));
+            let (mut counted, mut ignored) = last.map_or((0, 0), |last| failures_before(last));
+            match last.map(|last| policy::judge(self.job, last)) {
+                Some(policy::Outcome::Ignore) => ignored += 1,
+                Some(_) => counted += 1,
+                None => {}
+            }
+            meta::of_mut(&mut pod).set_annotation(INDEX_FAILURES, &counted.to_string());
+            if ignored > 0 {
+                meta::of_mut(&mut pod).set_annotation(INDEX_IGNORED_FAILURES, &ignored.to_string());
+            }
         }
         if text(&pod, "spec.hostname").is_empty() {
             pod["spec"]["hostname"] = json!(format!("{name}-{index}"));

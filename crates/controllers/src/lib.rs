@@ -18,6 +18,7 @@ mod equality;
 mod fields;
 mod kinds;
 mod names;
+mod observations;
 mod plan;
 mod world;
 

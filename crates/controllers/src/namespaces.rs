@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::meta;
-use kubeclient::{ApiResource, Client, DeleteOptions, Error, ListOptions};
+use kubeclient::{Api, ApiResource, Client, DeleteOptions, Error, ListOptions};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -92,16 +92,11 @@ async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
     let mut remaining = RemainingContent::default();
     for row in pods.into_iter().chain(others) {
         let api = client.api(&row.group, &row.version, &row.plural).namespace(name);
-        let first = ListOptions { limit: 1, ..ListOptions::default() };
-        if api.list(&first).await?.items.is_empty() {
-            continue;
-        }
-        match api.delete_collection(&DeleteOptions::background(), &ListOptions::default()).await {
+        match delete_all(&api).await {
+            // One kind that fails, for example in its conversion webhook, does not keep the others.
             Err(error) if error.status().is_some() => remaining.failures.push(error.to_string()),
-            other => drop(other?),
+            left => remaining.add(row, &left?),
         }
-        let counted = ListOptions { limit: COUNTED_MAX, ..ListOptions::default() };
-        remaining.add(row, &api.metadata_only().list(&counted).await?.items);
         if row.plural == "pods" && !remaining.is_empty() {
             break; // pods end before the objects that they use
         }
@@ -110,7 +105,7 @@ async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
     let Some(mut namespace) = namespaces.get_opt(name).await?.filter(is_same_one) else { return Ok(true) };
     let is_done = remaining.is_empty() && served.complete;
     let known = list(&namespace, "status.conditions").to_vec();
-    let conditions = described(known.clone(), &remaining, served.complete, now);
+    let conditions = described(known.clone(), &remaining, &served.failures, now);
     if (!is_done || !known.is_empty())
         && !is_same(Kind::Namespace, "status.conditions", &json!(known), &json!(conditions))
     {
@@ -138,8 +133,24 @@ async fn end(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
     }
 }
 
+/// Returns the metadata of the objects that are left.
+async fn delete_all(api: &Api) -> Result<Vec<Value>, Error> {
+    let first = ListOptions { limit: 1, ..ListOptions::default() };
+    if api.list(&first).await?.items.is_empty() {
+        return Ok(Vec::new());
+    }
+    api.delete_collection(&DeleteOptions::background(), &ListOptions::default()).await?;
+    let counted = ListOptions { limit: COUNTED_MAX, ..ListOptions::default() };
+    Ok(api.metadata_only().list(&counted).await?.items)
+}
+
 /// The conditions that name the remaining content.
-fn described(mut known: Vec<Value>, remaining: &RemainingContent, complete: bool, now: Now) -> Vec<Value> {
+fn described(
+    mut known: Vec<Value>,
+    remaining: &RemainingContent,
+    missing: &[String],
+    now: Now,
+) -> Vec<Value> {
     let joined = |counts: &BTreeMap<String, usize>, verb: &str| {
         let parts = counts.iter().map(|(name, count)| format!("{name} {verb} {count} resource instances"));
         parts.collect::<Vec<_>>().join(", ")
@@ -154,12 +165,17 @@ fn described(mut known: Vec<Value>, remaining: &RemainingContent, complete: bool
         remaining.failures.len(),
         remaining.failures.join(", ")
     );
+    let undiscovered = format!(
+        "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
+        missing.len(),
+        missing.join(", ")
+    );
     let rows = [
         (
             "NamespaceDeletionDiscoveryFailure",
-            !complete,
+            !missing.is_empty(),
             ("ResourcesDiscovered", "All resources successfully discovered"),
-            ("DiscoveryFailed", "Discovery failed for some groups".to_owned()),
+            ("DiscoveryFailed", undiscovered),
         ),
         (
             "NamespaceDeletionGroupVersionParsingFailure",
@@ -214,7 +230,7 @@ mod tests {
         };
         let mut remaining = RemainingContent::default();
         remaining.add(&resource, &[json!({"metadata": {"name": "held", "finalizers": ["example.com/x"]}})]);
-        let told = described(Vec::new(), &remaining, true, Now::default());
+        let told = described(Vec::new(), &remaining, &[], Now::default());
         let true_ones: Vec<&str> = told
             .iter()
             .filter(|known| known["status"] == "True")
@@ -227,7 +243,7 @@ mod tests {
                 "Some content in the namespace has finalizers remaining: example.com/x in 1 resource instances",
             ]
         );
-        let done = described(told, &RemainingContent::default(), true, Now::default());
+        let done = described(told, &RemainingContent::default(), &[], Now::default());
         assert!(done.len() == 5 && done.iter().all(|known| known["status"] == "False"));
     }
 }

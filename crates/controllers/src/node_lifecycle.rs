@@ -92,8 +92,7 @@ fn silence_ms(context: &Context<'_>, node: &Value) -> Option<u64> {
     if renewed_ms.is_none() && !conditions::find(node, "Ready").is_some_and(beats) {
         return None;
     }
-    let changed_ms = world.seen_ms(Kind::Node, "", name);
-    Some(context.now.ms.saturating_sub(renewed_ms.max(changed_ms).unwrap_or(0)))
+    Some(context.now.ms.saturating_sub(renewed_ms.max(world.observed.heartbeat_ms(name)).unwrap_or(0)))
 }
 
 /// The node with unknown conditions; `None` if it already has them.

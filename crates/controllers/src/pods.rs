@@ -10,6 +10,8 @@ use crate::fields::{at, list, text};
 use crate::kinds::Kind;
 use crate::plan::Now;
 
+pub(crate) const NAME_LENGTH_MAX: usize = 253;
+
 /// The pod has ended and will not run again.
 pub(crate) fn is_finished(pod: &Value) -> bool {
     matches!(text(pod, "status.phase"), "Succeeded" | "Failed")
@@ -64,8 +66,9 @@ pub(crate) fn claims(pod: &Value) -> impl Iterator<Item = String> {
 /// A pod controlled by `owner`; the server or the executor generates its name.
 pub(crate) fn from_template(template: &Value, owner_kind: Kind, owner: &Value) -> Value {
     let meta = meta::of(owner);
+    let separator = if meta.name().len() < NAME_LENGTH_MAX { "-" } else { "" };
     let mut metadata = json!({
-        "generateName": format!("{}-", meta.name()),
+        "generateName": format!("{}{separator}", meta.name()),
         "namespace": meta.namespace(),
         "ownerReferences": [owner_kind.controls(owner)],
     });

@@ -2,7 +2,6 @@
 //!
 //! Source of rules and texts: upstream's `pkg/controller/tainteviction`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use apimachinery::{Value, meta, time};
@@ -35,7 +34,7 @@ const CAUSE: Cause = Cause {
     event: "TaintManagerEviction",
 };
 
-fn evicting(node: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn evicting(node: &Value) -> impl Iterator<Item = &Value> {
     list(node, "spec.taints").iter().filter(|taint| text(taint, "effect") == "NoExecute")
 }
 
@@ -47,7 +46,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         return plan;
     }
     let added_s = |taint: &Value| {
-        let age_ms = context.now.ms.saturating_sub(context.world.taints.arrival_ms(&key.name, taint));
+        let age_ms = context.now.ms.saturating_sub(context.world.observed.taint_ms(&key.name, taint));
         time_s(taint, "timeAdded").unwrap_or(context.now.wall_s - i64::try_from(age_ms / 1000).unwrap_or(0))
     };
     let mut leaving = Vec::new();
@@ -76,30 +75,6 @@ fn stays_until_s(pod: &Value, taints: &[&Value], added_s: impl Fn(&Value) -> i64
         let seconds = number(toleration, "tolerationSeconds").unwrap_or(i64::MAX).max(0);
         Some(until_s.min(added_s(taint).max(arrived_s).saturating_add(seconds)))
     })
-}
-
-/// When this process first saw each `NoExecute` taint of a node, because taints that users add have no `timeAdded`.
-#[derive(Debug, Default)]
-pub(crate) struct TaintArrivals(BTreeMap<String, BTreeMap<String, u64>>);
-
-impl TaintArrivals {
-    pub(crate) fn update(&mut self, node: &Value, now_ms: u64) {
-        let name = meta::of(node).name();
-        let known = self.0.remove(name).unwrap_or_default();
-        let arrival = |key: &str| (key.to_owned(), known.get(key).copied().unwrap_or(now_ms));
-        let taints: BTreeMap<String, u64> = evicting(node).map(|taint| arrival(text(taint, "key"))).collect();
-        if !taints.is_empty() {
-            self.0.insert(name.to_owned(), taints);
-        }
-    }
-
-    pub(crate) fn remove(&mut self, node: &Value) {
-        self.0.remove(meta::of(node).name());
-    }
-
-    fn arrival_ms(&self, node: &str, taint: &Value) -> u64 {
-        self.0.get(node).and_then(|taints| taints.get(text(taint, "key"))).copied().unwrap_or(u64::MAX)
-    }
 }
 
 /// The reason for an eviction, for the pod's condition and an event.

@@ -18,10 +18,10 @@ use crate::fields::text;
 use crate::garbage::{Absent, Graph};
 use crate::kinds::{self, Kind};
 use crate::node_ranges::PodRanges;
+use crate::observations::Observations;
 use crate::plan::Key;
 use crate::pods;
 use crate::signer::Signer;
-use crate::taint_eviction::TaintArrivals;
 
 const LOST_NODES_MAX: usize = 10_000;
 /// Below this text size, decoded objects are kept even if no plan uses them.
@@ -55,8 +55,7 @@ pub(crate) struct World {
     counts: BTreeMap<(String, String), i64>,
     /// Deleted nodes, with the time of the deletion.
     lost_nodes: BTreeMap<String, u64>,
-    /// When the taints of nodes arrived.
-    pub(crate) taints: TaintArrivals,
+    pub(crate) observed: Observations,
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +107,7 @@ impl World {
             scalers: autoscaler::ScalingHistories::default(),
             counts: BTreeMap::new(),
             lost_nodes: BTreeMap::new(),
-            taints: TaintArrivals::default(),
+            observed: Observations::default(),
         }
     }
 
@@ -124,8 +123,8 @@ impl World {
         let object = text.tree();
         if kind == Kind::Node {
             self.lost_nodes.remove(meta::of(&object).name());
-            self.taints.update(&object, seen_ms);
         }
+        self.observed.applied(kind, &object, seen_ms);
         let store = self.store_mut(kind);
         let key = Key::of(&object);
         store.advance(meta::of(&object).resource_version());
@@ -148,8 +147,8 @@ impl World {
                 self.lost_nodes.pop_first();
             }
             self.lost_nodes.insert(meta::of(object).name().to_owned(), now_ms);
-            self.taints.remove(object);
         }
+        self.observed.removed(kind, object, now_ms);
         let store = self.store_mut(kind);
         let key = Key::of(object);
         store.advance(meta::of(object).resource_version());

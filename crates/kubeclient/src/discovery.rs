@@ -32,6 +32,8 @@ pub struct Served {
     pub resources: Vec<ApiResource>,
     /// False when a group is missing
     pub complete: bool,
+    /// `group/version: error` for each missing one.
+    pub failures: Vec<String>,
 }
 
 impl ApiResource {
@@ -69,7 +71,7 @@ impl Client {
             (group, version, answer)
         });
         let mut answers = stream::iter(answers.collect::<Vec<_>>()).buffered(REQUESTS_AT_ONCE);
-        let mut served = Served { resources: Vec::new(), complete: true };
+        let mut served = Served { complete: true, ..Served::default() };
         while let Some((group, version, answer)) = answers.next().await {
             match answer {
                 Ok(document) => served.add(&group, &version, &document),
@@ -77,6 +79,7 @@ impl Client {
                 Err(error) => {
                     tracing::warn!(group, version, %error, "cannot read the resources of this API group");
                     served.complete = false;
+                    served.failures.push(format!("{group}/{version}: {error}"));
                 }
             }
         }

@@ -5,6 +5,7 @@
 //! `replica_calculator.go`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
@@ -42,6 +43,13 @@ pub(super) struct Workload<'a> {
     pub(super) spec_replicas: i64,
     pub(super) status_replicas: i64,
     pub(super) now_s: i64,
+    pub(super) tolerated: RangeInclusive<f64>,
+}
+
+impl Workload<'_> {
+    fn tolerates(&self, ratio: f64) -> bool {
+        self.tolerated.contains(&ratio)
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,8 +61,14 @@ pub(super) struct Proposal {
     pub(super) used: i64,
 }
 
-fn is_within(ratio: f64) -> bool {
-    (ratio - 1.0).abs() <= TOLERANCE
+/// The ratios of usage to target that change nothing: `spec.behavior` may set a tolerance for each direction.
+#[allow(clippy::cast_precision_loss)] // far below 2^53
+pub(super) fn tolerated(scaler: &Value) -> RangeInclusive<f64> {
+    let tolerance = |direction: &str| match &at(scaler, "spec.behavior")[direction]["tolerance"] {
+        Value::Null => TOLERANCE,
+        set => Quantity::from_value(set).unwrap_or_default().to_millis() as f64 / 1000.0,
+    };
+    1.0 - tolerance("scaleDown")..=1.0 + tolerance("scaleUp")
 }
 
 #[allow(clippy::cast_precision_loss)] // amounts far below 2^53
@@ -167,7 +181,11 @@ fn adjusted(
     let first = compare(&samples)?;
     let grows_with_unready = !groups.unready.is_empty() && first > 1.0;
     if !grows_with_unready && groups.missing.is_empty() {
-        return Ok(if is_within(first) { workload.spec_replicas } else { times(first, groups.ready) });
+        return Ok(if workload.tolerates(first) {
+            workload.spec_replicas
+        } else {
+            times(first, groups.ready)
+        });
     }
     let mut assume = |pod: &str, used: i64| {
         samples.insert(pod.to_owned(), Sample { used, at_s: workload.now_s, window_s: 0 });
@@ -185,7 +203,7 @@ fn adjusted(
     let wanted = times(second, length(samples.len()));
     let contradicts =
         second < 1.0 && wanted > workload.spec_replicas || second > 1.0 && wanted < workload.spec_replicas;
-    Ok(if is_within(second) || has_turned || contradicts { workload.spec_replicas } else { wanted })
+    Ok(if workload.tolerates(second) || has_turned || contradicts { workload.spec_replicas } else { wanted })
 }
 
 /// Sum of the usage and of the requests of the pods that have both.
@@ -249,14 +267,14 @@ pub(super) fn by_total(workload: &Workload<'_>, used: i64, target: i64) -> Resul
     }
     let serves = |pod: &&&Arc<Value>| text(pod, "status.phase") == "Running" && pods::is_ready(pod);
     let ready = length(workload.pods.iter().filter(serves).count());
-    let replicas = if is_within(ratio) { workload.spec_replicas } else { times(ratio, ready) };
+    let replicas = if workload.tolerates(ratio) { workload.spec_replicas } else { times(ratio, ready) };
     Ok(Proposal { replicas, utilization: 0, used })
 }
 
 /// For a value that is divided by the number of replicas.
 pub(super) fn by_share(workload: &Workload<'_>, used: i64, target: i64) -> Proposal {
     let status_replicas = workload.status_replicas.max(1);
-    let is_right = workload.status_replicas > 0 && is_within(ratio(used, target * status_replicas));
+    let is_right = workload.status_replicas > 0 && workload.tolerates(ratio(used, target * status_replicas));
     let replicas = if is_right { workload.status_replicas } else { times(ratio(used, target), 1) };
     Proposal { replicas, utilization: 0, used: (used + status_replicas - 1) / status_replicas }
 }
@@ -285,6 +303,7 @@ mod tests {
         let pods: Vec<&Arc<Value>> = found.iter().collect();
         let requests = requests(&pods, "", "cpu")?;
         let workload = Workload {
+            tolerated: tolerated(&Value::Null),
             spec_replicas: length(pods.len()),
             status_replicas: length(pods.len()),
             pods,
@@ -318,6 +337,7 @@ mod tests {
         let ready = json!({"type": "Ready", "status": "True"});
         let pod = Arc::new(json!({"status": {"phase": "Running", "conditions": [ready]}}));
         let workload = |replicas: i64| Workload {
+            tolerated: tolerated(&Value::Null),
             pods: vec![&pod, &pod],
             spec_replicas: replicas,
             status_replicas: replicas,
@@ -328,5 +348,11 @@ mod tests {
         assert_eq!(by_total(&workload(0), 100, 50).unwrap().replicas, 2);
         assert_eq!(by_share(&workload(2), 100, 25), Proposal { replicas: 4, utilization: 0, used: 50 });
         assert_eq!(by_share(&workload(4), 100, 25).replicas, 4);
+    }
+
+    #[test]
+    fn each_direction_has_its_own_tolerance() {
+        let wide = tolerated(&serde_json::json!({"spec": {"behavior": {"scaleUp": {"tolerance": "500m"}}}}));
+        assert_eq!([0.85, 0.95, 1.5, 1.55].map(|ratio| wide.contains(&ratio)), [false, true, true, false]);
     }
 }

@@ -192,6 +192,19 @@ fn copy_failure(conditions: &mut Conditions, rollout: &Rollout<'_>) {
     }
 }
 
+/// The deployment's status after its new replica set was refused, unless it shows that already.
+pub(super) fn refused(now: Now, rollout: &Rollout<'_>, message: &str) -> Option<Action> {
+    const REASON: &str = "ReplicaSetCreateError";
+    let mut conditions = Conditions::of(rollout.deployment, now);
+    if deadline_s(rollout.deployment).is_none() || conditions.progress_reason() == REASON {
+        return None;
+    }
+    conditions.set(PROGRESSING, "False", REASON, message, false);
+    let mut changed = (**rollout.deployment).clone();
+    changed["status"]["conditions"] = json!(conditions.list);
+    Some(Action::status(Kind::Deployment, changed))
+}
+
 /// The deployment's status right after its new replica set was created.
 pub(super) fn created(now: Now, rollout: &Rollout<'_>, set: &Value) -> Action {
     let mut conditions = Conditions::of(rollout.deployment, now);

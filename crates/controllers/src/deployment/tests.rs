@@ -216,3 +216,17 @@ fn a_zero_that_means_unset_replaces_no_pod() {
         assert_eq!(cluster.uids(Kind::Pod), before, "{kind:?}");
     }
 }
+
+#[test]
+fn the_longest_name_leaves_room_for_the_hash() {
+    let mut cluster = TestCluster::new(1);
+    let mut long = workload("web", 1, "web:1");
+    long["metadata"]["name"] = json!("x".repeat(253));
+    cluster.create(Kind::Deployment, long).unwrap();
+    cluster.settle();
+    let name = |kind, path| crate::fields::text(cluster.world.all(kind).next().unwrap(), path).len();
+    assert_eq!(
+        (name(Kind::ReplicaSet, "metadata.name"), name(Kind::Pod, "metadata.generateName")),
+        (253, 253)
+    );
+}

@@ -147,6 +147,16 @@ fn endpoint(world: &World, service: &Value, pod: &Value, address: &str) -> Value
     if let Some(zone) = world.get(Kind::Node, "", node).and_then(|node| meta::of(node).label(ZONE)) {
         endpoint["zone"] = json!(zone);
     }
+    // Hints make kube-proxy prefer near endpoints. Source: upstream's `trafficdist`.
+    let distribution = text(service, "spec.trafficDistribution");
+    if ready && matches!(distribution, "PreferClose" | "PreferSameZone" | "PreferSameNode") {
+        if let Some(zone) = endpoint.get("zone").cloned() {
+            endpoint["hints"]["forZones"] = json!([{"name": zone}]);
+        }
+        if distribution == "PreferSameNode" && !node.is_empty() {
+            endpoint["hints"]["forNodes"] = json!([{"name": node}]);
+        }
+    }
     endpoint
 }
 

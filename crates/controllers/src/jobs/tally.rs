@@ -1,13 +1,13 @@
 //! Counts the ended pods of a job exactly once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::{Value, meta};
 use serde_json::json;
 
 use super::policy::{self, Outcome};
-use super::{INDEX_FAILURES, index_of, indexes, is_indexed, is_tracked};
+use super::{attempt, failures_before, index_of, indexes, is_indexed, is_tracked};
 use crate::fields::{count, list, number, text};
 use crate::{conditions, pods};
 
@@ -27,6 +27,8 @@ pub(super) struct Tally<'a> {
     /// The reason if a pod's failure ends the job.
     pub(super) fails_job: Option<String>,
     is_indexed: bool,
+    /// Failed pods that keep their finalizer until they are replaced, because they hold the failures of their index.
+    held: i64,
 }
 
 impl<'a> Tally<'a> {
@@ -56,13 +58,16 @@ impl<'a> Tally<'a> {
         let (open, done) = noted("failed");
         tally.uncounted_failed = open.into_iter().map(str::to_owned).collect();
         tally.failed += i64::try_from(done.len()).unwrap_or(0);
+        let last_attempts = last_attempts(job, pods);
         for pod in pods.iter().copied().filter(|pod| is_tracked(pod)) {
-            tally.add(job, pod, completions);
+            let is_last =
+                index_of(pod).is_some_and(|index| last_attempts.get(&index) == Some(&(false, attempt(pod))));
+            tally.add(job, pod, completions, is_last);
         }
         tally
     }
 
-    fn add(&mut self, job: &Value, pod: &'a Arc<Value>, completions: i64) {
+    fn add(&mut self, job: &Value, pod: &'a Arc<Value>, completions: i64, is_last: bool) {
         let uid = meta::of(pod).uid();
         let is_noted = |uids: &[String]| uids.iter().any(|known| known == uid);
         let index = index_of(pod).filter(|index| (0..completions).contains(index));
@@ -78,7 +83,14 @@ impl<'a> Tally<'a> {
             }
         } else if has_failed {
             if !is_noted(&self.uncounted_failed) && (!self.is_indexed || index.is_some()) {
-                self.add_failure(job, pod, index);
+                let is_counted = self.judge_failure(job, pod, index);
+                let is_open =
+                    |index| !self.completed.contains(&index) && !self.failed_indexes.contains(&index);
+                if is_last && index.is_some_and(is_open) && self.fails_job.is_none() {
+                    self.held += i64::from(is_counted);
+                    return;
+                }
+                self.uncounted_failed.extend(is_counted.then(|| uid.to_owned()));
             }
         } else {
             return;
@@ -86,22 +98,21 @@ impl<'a> Tally<'a> {
         self.released.push(pod);
     }
 
-    fn add_failure(&mut self, job: &Value, pod: &Value, index: Option<i64>) {
+    /// Applies the failure policy and the limit per index; `false` if the failure is ignored.
+    fn judge_failure(&mut self, job: &Value, pod: &Value, index: Option<i64>) -> bool {
         let mut fails_index = false;
         match policy::judge(job, pod) {
-            Outcome::Ignore => return,
+            Outcome::Ignore => return false,
             Outcome::Count => {}
             Outcome::FailIndex => fails_index = true,
             Outcome::FailJob(why) => self.fails_job = self.fails_job.take().or(Some(why)),
         }
-        self.uncounted_failed.push(meta::of(pod).uid().to_owned());
-        if let (Some(limit), Some(index)) = (number(job, "spec.backoffLimitPerIndex"), index) {
-            let before =
-                meta::of(pod).annotation(INDEX_FAILURES).and_then(|text| text.parse().ok()).unwrap_or(0);
-            if fails_index || before >= limit {
-                self.failed_indexes.insert(index);
-            }
+        if let (Some(limit), Some(index)) = (number(job, "spec.backoffLimitPerIndex"), index)
+            && (fails_index || failures_before(pod).0 >= limit)
+        {
+            self.failed_indexes.insert(index);
         }
+        true
     }
 
     /// For decisions; includes uncounted pods.
@@ -110,7 +121,7 @@ impl<'a> Tally<'a> {
     }
 
     pub(super) fn all_failed(&self) -> i64 {
-        self.failed + i64::try_from(self.uncounted_failed.len()).unwrap_or(0)
+        self.failed + self.held + i64::try_from(self.uncounted_failed.len()).unwrap_or(0)
     }
 
     /// For the status.
@@ -133,6 +144,26 @@ impl<'a> Tally<'a> {
 
     /// Whether no pod is waiting to be counted.
     pub(super) fn is_settled(&self) -> bool {
-        self.uncounted_succeeded.is_empty() && self.uncounted_failed.is_empty() && self.released.is_empty()
+        self.held == 0
+            && self.uncounted_succeeded.is_empty()
+            && self.uncounted_failed.is_empty()
+            && self.released.is_empty()
     }
+}
+
+/// For each index, whether it has an active pod, and the attempt of its last pod. Empty unless the job limits the
+/// failures per index and goes on creating pods.
+fn last_attempts(job: &Value, pods: &[&Arc<Value>]) -> BTreeMap<i64, (bool, i64)> {
+    let mut last = BTreeMap::new();
+    let ends = ["FailureTarget", "SuccessCriteriaMet"].iter().any(|kind| conditions::is_true(job, kind));
+    if number(job, "spec.backoffLimitPerIndex").is_none() || ends || pods::is_terminating(job) {
+        return last;
+    }
+    for pod in pods {
+        if let Some(index) = index_of(pod) {
+            let known = last.entry(index).or_insert((false, 0));
+            *known = (pods::is_active(pod), attempt(pod)).max(*known);
+        }
+    }
+    last
 }

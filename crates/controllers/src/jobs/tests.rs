@@ -223,3 +223,22 @@ fn a_job_made_by_hand_from_a_cron_job_is_neither_replaced_nor_waited_for() {
         assert!(matches!(active, [job] if text(job, "name").starts_with("tick-")), "{policy}: {active:?}");
     }
 }
+
+#[test]
+fn deleted_pods_count_towards_the_limit_of_their_index() {
+    let mut cluster = TestCluster::new(1);
+    let mut work = long_job();
+    let spec = json!({"completionMode": "Indexed", "completions": 1, "backoffLimitPerIndex": 1, "podReplacementPolicy": "Failed"});
+    spec.as_object().unwrap().iter().for_each(|(field, value)| work["spec"][field] = value.clone());
+    cluster.create(Kind::Job, work).unwrap();
+    for failures in ["0", "1"] {
+        cluster.wait_s(100);
+        let pod = cluster.world.all(Kind::Pod).next().unwrap().clone();
+        assert_eq!(meta::of(&pod).annotation(super::INDEX_FAILURES), Some(failures));
+        cluster
+            .change_status(Kind::Pod, meta::of(&pod).name(), |pod| pod["status"]["phase"] = json!("Failed"));
+        cluster.delete(Kind::Pod, meta::of(&pod).name());
+    }
+    cluster.wait_s(100);
+    assert_eq!(outcome(&cluster), "FailureTarget Failed succeeded=0 failed=2");
+}
