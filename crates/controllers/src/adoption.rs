@@ -99,9 +99,11 @@ pub(crate) fn dependents<'a>(
         meta::of_mut(&mut changed).set("ownerReferences", (!owners.is_empty()).then(|| json!(owners)));
         Action::ownership(kind, changed)
     };
+    // Early releases stored Jobs without a selector; such a one would release every pod that it creates.
+    let is_selected = |object: &Value| owner["spec"]["selector"].is_null() || selector.matches_object(object);
     for object in world.dependents(kind, owner) {
         // A revision that kube-controller-manager has adopted from another set may be the one that the pods name.
-        if selector.matches_object(object) && (kind != Kind::Pod || has_fitting_name(object)) {
+        if is_selected(object) && (kind != Kind::Pod || has_fitting_name(object)) {
             dependents.members.push(object);
         } else if may_adopt {
             dependents.actions.push(with_owners(object, other_owners(object)));

@@ -23,7 +23,8 @@ const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const LEGACY: &str = "kubernetes.io/legacy-unknown";
 const NODES: &str = "system:nodes";
-/// How long a request is kept after it was issued or refused, and while it waits for that. Source: upstream's `cleaner.go`.
+/// How long a request is kept after it was issued or refused, and while it waits for that.
+/// Source: upstream's `cleaner.go`.
 const DECIDED_S_MAX: i64 = 3600;
 const PENDING_S_MAX: i64 = 24 * 3600;
 

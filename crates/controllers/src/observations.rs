@@ -12,8 +12,8 @@ use crate::fields::text;
 use crate::kinds::Kind;
 use crate::taint_eviction::evicting;
 
-/// The pause between deletions of failed pods of one DaemonSet on one node doubles from the first to the longest, and is
-/// forgotten after twice that. Source: upstream's `failedPodsBackoff`.
+/// The pause between deletions of failed pods of one DaemonSet on one node doubles from the first to the longest, and
+/// is forgotten after twice that. Source: upstream's `failedPodsBackoff`.
 const PAUSE_MS: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 15 * 60_000;
 const FAILURES_MAX: usize = 10_000;

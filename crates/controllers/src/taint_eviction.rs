@@ -112,7 +112,8 @@ pub(crate) fn disrupted(pod: &Arc<Value>, reason: &str, message: &str, now: Now)
     changed
 }
 
-/// For taints of devices: `None` if the pod does not tolerate one of them. Taints without a start time count from `seen_s`.
+/// For taints of devices: `None` if the pod does not tolerate one of them. Taints without a start time count
+/// from `seen_s`.
 pub(crate) fn tolerated_until_s(pod: &Value, taints: &[&Value], seen_s: i64) -> Option<i64> {
     let mut until_s = i64::MAX;
     for taint in taints {

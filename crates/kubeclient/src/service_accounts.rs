@@ -1,8 +1,8 @@
 //! Clients that act as service accounts, with tokens that another client requests for them.
 //!
-//! Invariants: a request carries the token and none of the other client's credentials, because a server prefers a client
-//! certificate to a token. An account is created when its first token is needed. A token is renewed before it expires,
-//! and once after a 401 response. Source: k8s.io/controller-manager `pkg/clientbuilder`.
+//! Invariants: a request carries the token and none of the other client's credentials, because a server prefers a
+//! client certificate to a token. An account is created when its first token is needed. A token is renewed before it
+//! expires, and once after a 401 response. Source: k8s.io/controller-manager `pkg/clientbuilder`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -80,7 +80,9 @@ fn family(address: &str) -> &'static str {
     }
 }
 
-fn add(groups: &mut Vec<Group>, family: &'static str, ports: Vec<Value>, name: String, endpoint: Value) {
+fn add(groups: &mut Vec<Group>, family: &'static str, mut ports: Vec<Value>, name: String, endpoint: Value) {
+    // As the server stores them, so that their slice is recognized: a port without a name has an empty one.
+    ports.iter_mut().for_each(|port| port["name"] = json!(text(port, "name")));
     let known = groups.iter_mut().find(|group| group.family == family && group.ports == ports);
     match known {
         Some(group) => drop(group.endpoints.insert(name, endpoint)),
@@ -297,5 +299,43 @@ fn name(endpoint: &Value) -> String {
     match text(endpoint, "targetRef.uid") {
         "" => endpoint["addresses"][0].as_str().unwrap_or_default().to_owned(),
         uid => uid.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slice_with_an_unnamed_port_stays_and_gets_hints() {
+        let mut cluster = crate::test_cluster::TestCluster::new(1);
+        cluster.create(Kind::Deployment, crate::test_cluster::workload("web", 1, "web:1")).unwrap();
+        let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
+        cluster.create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": spec})).unwrap();
+        cluster.settle();
+        let before = cluster.uids(Kind::EndpointSlice);
+        cluster
+            .change(Kind::Service, "web", |web| web["spec"]["trafficDistribution"] = json!("PreferSameNode"));
+        cluster.settle();
+        assert_eq!(cluster.uids(Kind::EndpointSlice), before);
+        let slice = cluster.world.all(Kind::EndpointSlice).next().unwrap();
+        assert_eq!(slice["ports"], json!([{"name": "", "port": 80, "protocol": "TCP"}]));
+        assert_eq!(slice["endpoints"][0]["hints"], json!({"forNodes": [{"name": "node-1"}]}));
+    }
+
+    #[test]
+    fn mirrored_slices_are_deleted_when_the_service_gets_a_selector() {
+        let mut cluster = crate::test_cluster::TestCluster::new(0);
+        let ports = json!([{"port": 80}]);
+        cluster
+            .create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": {"ports": ports}}))
+            .unwrap();
+        let subsets = json!([{"addresses": [{"ip": "192.0.2.7"}], "ports": ports}]);
+        cluster.create(Kind::Endpoints, json!({"metadata": {"name": "web"}, "subsets": subsets})).unwrap();
+        cluster.settle();
+        assert_eq!(known(&cluster.world, &Key::new("d", "web"), MIRRORING_MANAGER).len(), 1);
+        cluster.change(Kind::Service, "web", |web| web["spec"]["selector"] = json!({"app": "web"}));
+        cluster.settle();
+        assert_eq!(known(&cluster.world, &Key::new("d", "web"), MIRRORING_MANAGER).len(), 0);
     }
 }

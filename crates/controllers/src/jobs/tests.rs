@@ -242,3 +242,12 @@ fn deleted_pods_count_towards_the_limit_of_their_index() {
     cluster.wait_s(100);
     assert_eq!(outcome(&cluster), "FailureTarget Failed succeeded=0 failed=2");
 }
+
+#[test]
+fn a_stored_job_without_a_selector_keeps_its_pod() {
+    let (mut cluster, _) = with_running_job();
+    let before = cluster.uids(Kind::Pod);
+    cluster.change(Kind::Job, "work", |work| work["spec"]["selector"] = Value::Null);
+    cluster.settle();
+    assert_eq!(cluster.uids(Kind::Pod), before);
+}
