@@ -4,8 +4,9 @@
 //! before they write one. A converted object is kept with its stored version (`Object::view`), so the webhook is called
 //! once for each.
 //!
-//! Invariants: a webhook can change only labels and annotations in the metadata. Error texts are upstream's
-//! (apiextensions-apiserver pkg/apiserver/conversion/webhook_converter.go).
+//! Invariants: a stored object is pruned and defaulted with the schema of the version in which it was stored; the
+//! result of a conversion is only pruned. A webhook can change only labels and annotations in the metadata. Error texts
+//! are upstream's (apiextensions-apiserver pkg/apiserver/conversion/webhook_converter.go).
 //! Not here: calling the webhook (outbound).
 
 use std::sync::Arc;
@@ -14,9 +15,11 @@ use std::time::Duration;
 use apimachinery::conversion::Review;
 use apimachinery::kinds::custom::Custom;
 use apimachinery::kinds::{self, Resource};
+use apimachinery::patch::PatchError;
 use apimachinery::status::Status;
-use apimachinery::{Value, meta, structural};
+use apimachinery::{Value, managed_fields, meta, structural};
 use outbound::Webhooks;
+use parking_lot::Mutex;
 
 use crate::object::Object;
 
@@ -25,6 +28,57 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Limit of one review. The response is about as large and must be below `outbound::ANSWER_BYTES_MAX`.
 const BATCH_OBJECTS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Limit of webhook calls for the field managers of one attempt to write. Each version needs at most four.
+const MANAGER_CONVERSIONS_MAX: usize = 64;
+
+/// Lends the conversion webhook to the computation of field ownership, which is synchronous. The computation stops at a
+/// conversion that is not known yet, and is repeated once the webhook has answered.
+#[derive(Default)]
+pub(crate) struct Conversions {
+    /// Object, target version and result
+    known: Mutex<Vec<(Value, String, Value)>>,
+    wanted: Mutex<Option<(Value, String)>>,
+}
+
+impl Conversions {
+    /// For use inside of `complete`.
+    pub(crate) fn get(&self, object: &Value, to: &str) -> Result<Value, PatchError> {
+        let known = self.known.lock();
+        if let Some((.., converted)) = known.iter().find(|known| known.1 == to && known.0 == *object) {
+            return Ok(converted.clone());
+        }
+        *self.wanted.lock() = Some((object.clone(), to.to_owned()));
+        Err(PatchError::Unforeseen(format!("the object is not converted to {to} yet")))
+    }
+
+    /// Calls `compute` until it has all the conversions that it needs.
+    pub(crate) async fn complete<T>(
+        &self,
+        webhooks: &Webhooks,
+        resource: &Resource,
+        mut compute: impl FnMut() -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        for _ in 0..MANAGER_CONVERSIONS_MAX {
+            let result = compute();
+            let wanted = self.wanted.lock().take();
+            let (Some((object, to)), Some(custom)) = (wanted, webhook(resource)) else {
+                self.known.lock().clear();
+                return result;
+            };
+            let converted = Box::pin(convert_one(webhooks, custom, &to, &object)).await?;
+            self.known.lock().push((object, to, converted));
+        }
+        Err(Status::unforeseen("the field managers of the object use too many versions"))
+    }
+}
+
+/// Prunes and defaults a stored custom object with the schema of its own version, which need not be served or be the
+/// storage version. If the definition no longer lists that version, the object stays as it is.
+pub(crate) fn read_stored(custom: &Custom, object: &mut Value) {
+    if let Some(schema) = custom.schema_of(meta::of(object).api_version()) {
+        structural::object::read_stored(schema, object);
+    }
+}
 
 /// Those of `objects` that need `prepare`; for most kinds none.
 pub(crate) fn missing<'a>(
@@ -51,11 +105,12 @@ pub(crate) async fn prepare(
     while !rest.is_empty() {
         let (batch, others) = rest.split_at(batch_length(rest));
         rest = others;
-        let originals: Vec<Value> = batch.iter().map(|object| object.record().decode()).collect();
+        let mut originals: Vec<Value> = batch.iter().map(|object| object.record().decode()).collect();
+        originals.iter_mut().for_each(|original| read_stored(custom, original));
         let originals: Vec<&Value> = originals.iter().collect();
         let converted = convert(webhooks, custom, &to, &originals).await?;
         for (object, mut value) in batch.iter().zip(converted) {
-            structural::object::read_stored(custom.schema(), &mut value);
+            structural::object::read_converted(custom.schema(), &mut value);
             object.view(resource, || Some(object.with_value(value)));
         }
     }
@@ -68,16 +123,46 @@ pub(crate) async fn to_stored(
     resource: &Arc<Resource>,
     value: Value,
 ) -> Result<Value, Status> {
-    match webhook(resource) {
-        Some(custom) if !resource.is_stored_form() => {
-            let mut value = value;
-            apimachinery::managed_fields::unfold(&mut value);
-            meta::of_mut(&mut value).set_type(&resource.api_version(), &resource.kind);
-            let converted = convert(webhooks, custom, &resource.stored().api_version(), &[&value]).await?;
-            converted.into_iter().next().ok_or_else(|| Status::internal("no object was converted"))
-        }
-        _ => Ok(kinds::to_storage(resource, value)),
+    let mut value = between(webhooks, resource, resource.stored(), value).await?;
+    if let Some(custom) = resource.stored().custom.as_ref().filter(|_| !resource.is_stored_form()) {
+        structural::object::read_converted(custom.schema(), &mut value);
     }
+    Ok(value)
+}
+
+/// Converts between two versions of a kind. A custom object is converted directly, and is not pruned.
+pub(crate) async fn between(
+    webhooks: &Webhooks,
+    from: &Resource,
+    to: &Resource,
+    mut value: Value,
+) -> Result<Value, Status> {
+    match webhook(from) {
+        Some(custom) if from.version != to.version => {
+            managed_fields::unfold(&mut value);
+            meta::of_mut(&mut value).set_type(&from.api_version(), &from.kind);
+            convert_one(webhooks, custom, &to.api_version(), &value).await
+        }
+        _ => Ok(from_stored(to, kinds::to_storage(from, value))),
+    }
+}
+
+/// Converts from the stored form without a webhook.
+pub(crate) fn from_stored(to: &Resource, mut stored: Value) -> Value {
+    let fields = managed_fields::take(&mut stored);
+    let mut value = kinds::from_storage(to, stored);
+    managed_fields::put_back(&mut value, fields);
+    value
+}
+
+async fn convert_one(
+    webhooks: &Webhooks,
+    custom: &Custom,
+    to: &str,
+    object: &Value,
+) -> Result<Value, Status> {
+    let converted = convert(webhooks, custom, to, &[object]).await?;
+    converted.into_iter().next().ok_or_else(|| Status::internal("no object was converted"))
 }
 
 fn webhook(resource: &Resource) -> Option<&Custom> {

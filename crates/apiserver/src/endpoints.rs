@@ -183,6 +183,7 @@ impl<'a> Call<'a> {
             subresource: &self.subresource,
             manager: self.manager(&options),
             applies: false,
+            conversions: Default::default(),
             options,
             deadline: self.deadline(),
             notes: Some(self.request.notes()),

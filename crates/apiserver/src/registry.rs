@@ -31,6 +31,7 @@ pub(crate) use update::{Part, Source, Updated};
 
 use crate::admission::Admission;
 use crate::audit;
+use crate::conversion::Conversions;
 use crate::definitions::Definitions;
 use crate::feed::Reader;
 use crate::object::Object;
@@ -80,6 +81,7 @@ pub(crate) struct Write<'a> {
     pub(crate) manager: String,
     /// Whether the value is an applied configuration that includes its field owners.
     pub(crate) applies: bool,
+    pub(crate) conversions: Conversions,
     pub(crate) deadline: Instant,
     /// The audit record for warnings and annotations; `None` for writes without a request.
     pub(crate) notes: Option<&'a audit::Context>,
@@ -103,6 +105,7 @@ impl<'a> Write<'a> {
             options: WriteOptions::default(),
             manager: "kube-apiserver".to_owned(),
             applies: false,
+            conversions: Conversions::default(),
             deadline: Instant::now() + SERVER_TIMEOUT,
             notes: None,
         }

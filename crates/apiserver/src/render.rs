@@ -7,9 +7,9 @@ mod list_body;
 
 use std::sync::Arc;
 
-use apimachinery::kinds::{self, Resource};
+use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
-use apimachinery::{Value, json, managed_fields, protobuf, structural, table, yaml};
+use apimachinery::{Value, json, meta, protobuf, structural, table, yaml};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, WARNING};
 use http::{Response, StatusCode};
@@ -20,7 +20,7 @@ use crate::Body;
 use crate::negotiate::{Answer, Format, RowObject, Shape};
 use crate::object::Object;
 use crate::record::{Record, write_json};
-use crate::strategy;
+use crate::{conversion, strategy};
 use list_body::ListBody;
 
 /// The metadata of a list.
@@ -316,7 +316,7 @@ pub(crate) fn now_s() -> i64 {
 }
 
 /// The object in the version of `resource`, or the same object if that is the stored version. Custom objects get the
-/// current defaults of their schema.
+/// current defaults of the version in which they are stored.
 pub(crate) fn view(resource: &Arc<Resource>, object: &Arc<Object>) -> Arc<Object> {
     if shows_stored_form(resource) {
         return object.clone();
@@ -342,15 +342,13 @@ fn shows_stored_form(resource: &Resource) -> bool {
 /// Returns `None` if nothing differs from the stored form.
 fn shown(resource: &Arc<Resource>, stored: &Value) -> Option<Value> {
     let mut value = stored.clone();
-    let fields = managed_fields::take(&mut value);
-    if let Some(custom) = resource.stored().custom.as_ref().filter(|_| !resource.is_stored_form()) {
-        // Removes fields that the stored version does not declare.
-        structural::object::read_stored(custom.schema(), &mut value);
-    }
-    let mut value = kinds::from_storage(resource, value);
     if let Some(custom) = &resource.custom {
-        structural::object::read_stored(custom.schema(), &mut value);
+        conversion::read_stored(custom, &mut value);
     }
-    managed_fields::put_back(&mut value, fields);
+    let is_converted = meta::of(&value).api_version() != resource.api_version();
+    let mut value = conversion::from_stored(resource, value);
+    if let Some(custom) = resource.custom.as_ref().filter(|_| is_converted) {
+        structural::object::read_converted(custom.schema(), &mut value);
+    }
     (value != *stored).then_some(value)
 }

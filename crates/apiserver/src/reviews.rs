@@ -89,6 +89,7 @@ fn admit<'a>(
             options: WriteOptions::parse(query, "CreateOptions")?,
             manager: String::new(),
             applies: false,
+            conversions: Default::default(),
             deadline: request.deadline().unwrap_or_else(|| Instant::now() + ADMISSION_TIMEOUT),
             notes: Some(request.notes()),
         };

@@ -18,16 +18,28 @@ use crate::{Object, Value, json};
 pub struct Custom {
     /// The CustomResourceDefinition in version v1, without schemas
     definition: Arc<Value>,
-    /// Text of this version's `openAPIV3Schema`: its tree would be fifteen times as large, and is rarely needed
-    openapi_schema: Option<Box<str>>,
+    /// The schemas of all versions, served or not: objects and field managers can be in any of them
+    schemas: Arc<[VersionSchema]>,
     /// Index of this version in `spec.versions`
     version: usize,
-    schema: OnceLock<Schema>,
     breadth: OnceLock<u64>,
     columns: OnceLock<Vec<PrinterColumn>>,
     pub scale: Option<ScalePaths>,
     /// Versions differ in more than their name: a webhook knows how
     pub converted_by_webhook: bool,
+}
+
+#[derive(Debug)]
+struct VersionSchema {
+    /// Text of `openAPIV3Schema`: its tree would be fifteen times as large, and is rarely needed
+    text: Option<Box<str>>,
+    parsed: OnceLock<Schema>,
+}
+
+impl VersionSchema {
+    fn tree(&self) -> Option<Value> {
+        serde_json::from_str(self.text.as_ref()?).ok()
+    }
 }
 
 /// A column of `kubectl get` that a definition asks for.
@@ -44,11 +56,33 @@ pub struct PrinterColumn {
 
 impl Custom {
     pub fn schema(&self) -> &Schema {
-        self.schema.get_or_init(|| {
+        self.schema_at(self.version)
+    }
+
+    /// The schema of any version of the kind, by its `apiVersion`. `None` if the definition does not list it.
+    pub fn schema_of(&self, api_version: &str) -> Option<&Schema> {
+        Some(self.schema_at(self.index_of(api_version)?))
+    }
+
+    /// `specReplicasPath` of any version of the kind that has a scale subresource.
+    pub fn replicas_path_of(&self, api_version: &str) -> Option<&str> {
+        let version = &self.definition["spec"]["versions"][self.index_of(api_version)?];
+        version["subresources"]["scale"]["specReplicasPath"].as_str()
+    }
+
+    fn index_of(&self, api_version: &str) -> Option<usize> {
+        let spec = &self.definition["spec"];
+        let name = api_version.strip_prefix(text(spec, "group"))?.strip_prefix('/')?;
+        spec["versions"].as_array()?.iter().position(|version| version["name"] == name)
+    }
+
+    fn schema_at(&self, index: usize) -> &Schema {
+        let version = &self.schemas[index];
+        version.parsed.get_or_init(|| {
             if self.definition.pointer("/spec/preserveUnknownFields") == Some(&Value::Bool(true)) {
                 return Schema::anything();
             }
-            let parsed = self.openapi_schema().and_then(|schema| Schema::parse(&schema).ok());
+            let parsed = version.tree().and_then(|schema| Schema::parse(&schema).ok());
             let mut schema = parsed.unwrap_or_else(Schema::anything);
             schema.prune_defaults();
             schema
@@ -63,7 +97,7 @@ impl Custom {
 
     /// `openAPIV3Schema` as the definition has it.
     pub fn openapi_schema(&self) -> Option<Value> {
-        serde_json::from_str(self.openapi_schema.as_ref()?).ok()
+        self.schemas[self.version].tree()
     }
 
     /// Besides the name, which every table begins with.
@@ -223,13 +257,15 @@ impl Outline {
 /// The resources that a definition adds: those of served versions, the newest first, and the stored form. None before
 /// it is established.
 pub fn resources(definition: Outline) -> Option<Resources> {
-    let Outline { value: outline, mut schemas } = definition;
+    let Outline { value: outline, schemas } = definition;
     if !has_condition(&outline, "Established") {
         return None;
     }
     let versions = outline["spec"]["versions"].as_array()?;
-    let mut make = |index: usize, stored: Option<&Arc<Resource>>| {
-        resource(&outline, schemas.get_mut(index).and_then(Option::take), index, stored.cloned())
+    let schemas: Arc<[VersionSchema]> =
+        schemas.into_iter().map(|text| VersionSchema { text, parsed: OnceLock::new() }).collect();
+    let make = |index: usize, stored: Option<&Arc<Resource>>| {
+        resource(&outline, schemas.clone(), index, stored.cloned())
     };
     let at = versions.iter().position(|version| version["storage"] == true)?;
     let stored = Arc::new(make(at, None)?);
@@ -255,7 +291,7 @@ pub struct Resources {
 
 fn resource(
     definition: &Arc<Value>,
-    openapi_schema: Option<Box<str>>,
+    schemas: Arc<[VersionSchema]>,
     index: usize,
     stored: Option<Arc<Resource>>,
 ) -> Option<Resource> {
@@ -304,9 +340,8 @@ fn resource(
         selectable_fields: selectable.map(Text::Owned).collect(),
         custom: Some(Arc::new(Custom {
             definition: definition.clone(),
-            openapi_schema,
+            schemas,
             version: index,
-            schema: OnceLock::new(),
             breadth: OnceLock::new(),
             columns: OnceLock::new(),
             scale,

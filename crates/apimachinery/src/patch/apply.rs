@@ -13,15 +13,19 @@ mod creation;
 mod custom;
 mod managers;
 pub(super) mod path;
+mod pruning;
 mod scale;
 mod set;
 mod shape;
 mod stored;
+mod versions;
 mod walk;
 
 pub use configuration::merge_configuration;
-pub use scale::apply_scale;
+pub use scale::{apply_scale, apply_scale_across, replicas_are_owned};
+pub use versions::{ConversionWebhook, Versions};
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::PatchError;
@@ -32,7 +36,7 @@ use managers::{Fields, Manager, Managers, Owned};
 use path::Step;
 use set::FieldSet;
 use shape::{Shape, View};
-use walk::{Comparison, compare, field_set, merge, remove};
+use walk::{Comparison, compare, field_set, merge};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -97,6 +101,17 @@ impl ApplyError {
 /// The object after applying `config`. `live` is null or empty when the object does not exist. The result is equal to
 /// `live` when nothing changes.
 pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Result<Value, ApplyError> {
+    apply_across(write, Versions::default(), live, config, force)
+}
+
+/// Like `apply`, for a kind whose managers may have written in other versions.
+pub fn apply_across<'a>(
+    write: Write<'a>,
+    versions: Versions<'a>,
+    live: &Value,
+    config: &Value,
+    force: bool,
+) -> Result<Value, ApplyError> {
     write.check_config(config)?;
     let empty = Value::Object(serde_json::Map::new());
     let live = if live.is_object() { live } else { &empty };
@@ -105,13 +120,14 @@ pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Res
     })?;
     let mut bare = live.clone();
     meta::of_mut(&mut bare).remove("managedFields");
-    let managed = if managed.is_empty() { write.owners_before(&bare) } else { managed };
-    let result = match write.merged(&bare, config, managed.clone(), force) {
+    let mut managed = if managed.is_empty() { write.owners_before(&bare) } else { managed };
+    versions.reconcile(write, &mut managed);
+    let result = match write.merged(versions, &bare, config, managed.clone(), force) {
         Err(Refusal::Conflicts(conflicts)) if write.manager == "kubectl" => {
             let allowed = write.owned_by_last_applied(&bare);
             let rest: Vec<Conflict> = conflicts.into_iter().filter(|(_, path)| !allowed.has(path)).collect();
             if rest.is_empty() {
-                write.merged(&bare, config, managed, true)
+                write.merged(versions, &bare, config, managed, true)
             } else {
                 Err(Refusal::Conflicts(rest))
             }
@@ -120,6 +136,7 @@ pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Res
     };
     let (mut object, managers) = result.map_err(|refusal| match refusal {
         Refusal::Conflicts(conflicts) => ApplyError::Conflict(Box::new(conflict_status(&conflicts))),
+        Refusal::Conversion(error) => ApplyError::Patch(error),
     })?;
     if write.manager == "kubectl"
         && meta::of(&object).annotation(LAST_APPLIED).is_some_and(|text| !text.is_empty())
@@ -135,20 +152,39 @@ pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Res
 /// Records in `new` the owner of what changed since `live` (null when the object is created). Never fails: an object
 /// whose managed fields cannot be read starts over without any.
 pub fn record_update(write: Write<'_>, live: &Value, new: &mut Value) {
+    // Cannot fail, because nothing is converted.
+    _ = record_update_across(write, Versions::default(), live, new);
+}
+
+/// Like `record_update`, for a kind whose managers may have written in other versions. If a conversion fails, `new`
+/// keeps its content.
+pub fn record_update_across<'a>(
+    write: Write<'a>,
+    versions: Versions<'a>,
+    live: &Value,
+    new: &mut Value,
+) -> Result<(), PatchError> {
     let sent = meta::of_mut(new).fields().shift_remove("managedFields");
-    let managed = write.managers_for_update(live, sent);
+    let mut managed = write.managers_for_update(live, sent.as_ref());
     if managed.is_empty() && !meta::of(live).uid().is_empty() {
-        return; // nobody tracks this object, and only a creation starts to
+        return Ok(()); // nobody tracks this object, and only a creation starts to
     }
     if managed.is_empty() && !live.is_object() && write.ignored.iter().all(|path| path.len() == 1) {
-        return write.created(new).write(new);
+        write.created(new).write(new);
+        return Ok(());
     }
     let nothing = if live.is_object() { Value::Null } else { write.nothing() };
     let live = if live.is_object() { live } else { &nothing };
+    versions.reconcile(write, &mut managed);
+    let elsewhere = versions.compare(write, &managed, live, new);
+    let elsewhere = elsewhere.inspect_err(|_| {
+        meta::of_mut(new).set("managedFields", sent);
+    })?;
     // `live` has managed fields and `new` has none. That removes nothing, because managed fields have no owner.
-    let mut managers = write.updated(live, new, managed, write.manager);
+    let mut managers = write.updated(live, new, managed, write.manager, &elsewhere);
     managers.cap();
     managers.write(new);
+    Ok(())
 }
 
 /// Whether any manager owns the field at the end of a path of members.
@@ -167,7 +203,11 @@ type Conflict = (Manager, Vec<Step>);
 
 enum Refusal {
     Conflicts(Vec<Conflict>),
+    Conversion(PatchError),
 }
+
+/// What a write changes, by the `apiVersion` of managers that did not write in the version of the request.
+type Elsewhere = BTreeMap<String, Comparison>;
 
 impl<'a> Write<'a> {
     fn view(&self) -> View<'a> {
@@ -215,7 +255,7 @@ impl<'a> Write<'a> {
 
     /// The fields of an object without managed fields get one owner that stands for all earlier writes.
     fn owners_before(&self, live: &Value) -> Managers {
-        self.updated(&self.nothing(), live, Managers::default(), BEFORE_FIRST_APPLY)
+        self.updated(&self.nothing(), live, Managers::default(), BEFORE_FIRST_APPLY, &Elsewhere::new())
     }
 
     /// What a new object is compared with: Go's empty struct, or an empty object for a custom resource.
@@ -226,18 +266,18 @@ impl<'a> Write<'a> {
     }
 
     /// `sent` is what the new object says of its managed fields.
-    fn managers_for_update(&self, live: &Value, sent: Option<Value>) -> Managers {
+    fn managers_for_update(&self, live: &Value, sent: Option<&Value>) -> Managers {
         let of_live = || Managers::read(live).unwrap_or_default();
         if !self.subresource.is_empty() {
             return of_live();
         }
         // an empty list, or a list of one empty entry, resets
-        if let Some(Value::Array(entries)) = &sent
+        if let Some(Value::Array(entries)) = sent
             && (entries.is_empty() || *entries == [Value::Object(serde_json::Map::new())])
         {
             return Managers::default();
         }
-        let sent = sent.and_then(|sent| Managers::of(&sent));
+        let sent = sent.and_then(Managers::of);
         sent.filter(|managers| !managers.is_empty()).unwrap_or_else(of_live)
     }
 
@@ -266,7 +306,14 @@ impl<'a> Write<'a> {
     }
 
     /// Managers after an update by `name`: it owns what it changed, the others lose that and what is gone.
-    fn updated(&self, old: &Value, new: &Value, mut managers: Managers, name: &str) -> Managers {
+    fn updated(
+        &self,
+        old: &Value,
+        new: &Value,
+        mut managers: Managers,
+        name: &str,
+        elsewhere: &Elsewhere,
+    ) -> Managers {
         let mut comparison = self.compare(old, new);
         let ignored = self.ignored_set();
         for set in [&mut comparison.removed, &mut comparison.modified, &mut comparison.added] {
@@ -275,7 +322,7 @@ impl<'a> Write<'a> {
         }
         let manager = Manager::new(name, false, self.api_version, self.subresource);
         let before = managers.entries.remove(&manager);
-        self.take_from_others(&comparison, &mut managers, None);
+        self.take_from_others(&comparison, elsewhere, &mut managers, None);
         let before = before.map(|before| {
             let fields = before.fields.without(&comparison.removed);
             Owned { fields, ..before }
@@ -298,14 +345,23 @@ impl<'a> Write<'a> {
         managers
     }
 
-    fn take_from_others(&self, comparison: &Comparison, managers: &mut Managers, except: Option<&Manager>) {
-        let changed = comparison.changed();
-        let concerned = |fields: &Fields| fields.may_meet(&changed) || fields.may_meet(&comparison.removed);
+    fn take_from_others(
+        &self,
+        comparison: &Comparison,
+        elsewhere: &Elsewhere,
+        managers: &mut Managers,
+        except: Option<&Manager>,
+    ) {
+        let changed_here = comparison.changed();
         for (manager, owned) in &mut managers.entries {
-            if Some(manager) != except && concerned(&owned.fields) {
+            let there = elsewhere.get(&owned.api_version);
+            let changed_there = there.map(Comparison::changed);
+            let changed = changed_there.as_ref().unwrap_or(&changed_here);
+            let removed = &there.unwrap_or(comparison).removed;
+            if Some(manager) != except && (owned.fields.may_meet(changed) || owned.fields.may_meet(removed)) {
                 let set = owned.fields.set();
-                let lost = set.intersection(&changed);
-                owned.fields = set.difference(&lost).difference(&comparison.removed).into();
+                let lost = set.intersection(changed);
+                owned.fields = set.difference(&lost).difference(removed).into();
             }
         }
         managers.drop_empty();
@@ -314,6 +370,7 @@ impl<'a> Write<'a> {
     /// `live` and `config` have no managed fields.
     fn merged(
         &self,
+        versions: Versions<'a>,
         live: &Value,
         config: &Value,
         mut managers: Managers,
@@ -328,7 +385,9 @@ impl<'a> Write<'a> {
         let owned = Owned { fields: own.into(), api_version: self.api_version.to_owned(), time: last_time };
         managers.entries.insert(manager.clone(), owned);
         let mut object = match last.filter(|last| !last.fields.set().is_empty()) {
-            Some(last) => self.pruned(&merged, &managers, last.fields.set()),
+            Some(last) => {
+                pruning::pruned(*self, versions, merged, &managers, &last).map_err(Refusal::Conversion)?
+            }
             None => merged,
         };
         if has_null(config) {
@@ -337,15 +396,17 @@ impl<'a> Write<'a> {
 
         let comparison = self.compare(live, &object).without(&self.ignored_set());
         let changed = comparison.changed();
+        let elsewhere = versions.compare(*self, &managers, live, &object).map_err(Refusal::Conversion)?;
         let mut conflicts: Vec<Conflict> = Vec::new();
         for (other, owned) in managers.entries.iter().filter(|(other, _)| **other != manager) {
-            let lost = owned.fields.set().intersection(&changed);
+            let there = elsewhere.get(&owned.api_version).map(Comparison::changed);
+            let lost = owned.fields.set().intersection(there.as_ref().unwrap_or(&changed));
             conflicts.extend(lost.paths().into_iter().map(|path| (other.clone(), path)));
         }
         if !force && !conflicts.is_empty() {
             return Err(Refusal::Conflicts(conflicts));
         }
-        self.take_from_others(&comparison, &mut managers, Some(&manager));
+        self.take_from_others(&comparison, &elsewhere, &mut managers, Some(&manager));
         if let Some(owned) = managers.entries.get_mut(&manager) {
             owned.fields = owned.fields.set().difference(&STRIPPED_SET).into();
             if object != *live {
@@ -354,25 +415,6 @@ impl<'a> Write<'a> {
         }
         managers.drop_empty();
         Ok((object, managers))
-    }
-
-    /// Removes what this manager applied last time, did not apply now, and no other manager owns.
-    fn pruned(&self, merged: &Value, managers: &Managers, last: &FieldSet) -> Value {
-        let (view, shape) = (self.view(), self.shape());
-        let named = |set: &FieldSet| view.with_named_fields(set, shape);
-        let fields = |value: &Value| named(&field_set(view, shape, value));
-        let without = |set: &FieldSet| {
-            remove(view, shape, merged, set).unwrap_or_else(|| Value::Object(serde_json::Map::new()))
-        };
-        let last = named(last);
-        let all = fields(merged);
-        let pruned = without(&last);
-        // what any manager owns, or this one has applied again, comes back
-        let owned =
-            managers.entries.values().fold(FieldSet::default(), |all, owned| all.union(owned.fields.set()));
-        let pruned = without(&all.difference(&fields(&pruned).union(&named(&owned))));
-        // and so does what hangs below, unless it was this manager's
-        without(&all.difference(&fields(&pruned)).intersection(&last))
     }
 
     /// Fields that client-side apply set last and that did not change since: kubectl may take them over.

@@ -7,9 +7,9 @@
 use super::correlation::Correlated;
 use super::embedded::{self, Misfits};
 use super::{Schema, defaulting, lists, prune, validate};
-use crate::Value;
 use crate::json::{self, TypeError};
 use crate::status::{FieldError, FieldErrorKind, Path, quote};
+use crate::{Value, managed_fields};
 
 /// The body does not match the schema.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -50,9 +50,16 @@ pub fn read(schema: &Schema, object: &mut Value) -> Result<Vec<String>, ReadErro
 
 /// Converts a stored object to the form that it would have if it were written now. Invalid metadata is dropped.
 pub fn read_stored(schema: &Schema, object: &mut Value) {
+    read_converted(schema, object);
+    complete(schema, object);
+}
+
+/// Prunes the result of a conversion with the schema of its new version. It does not get that version's defaults.
+pub fn read_converted(schema: &Schema, object: &mut Value) {
+    let fields = managed_fields::take(object);
     // Cannot fail, because invalid metadata is dropped.
     _ = read_with(schema, object, Misfits::Drop);
-    complete(schema, object);
+    managed_fields::put_back(object, fields);
 }
 
 /// Writes the schema's defaults into an object.

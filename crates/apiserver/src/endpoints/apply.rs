@@ -104,7 +104,10 @@ pub(super) async fn apply_scale(mut call: Call<'_>) -> Result<Response<Body>, St
         };
         let path = scale::replicas_path(&resource);
         let shown = scale::of(&resource, current);
-        let (applied, owners) = apply::apply_scale(of_scale, current, &path, shown, &config, force)
+        let (applied, owners) = write
+            .with_versions(|versions| {
+                apply::apply_scale_across(of_scale, versions, current, &path, shown, &config, force)
+            })
             .map_err(|error| error.to_status())?;
         let mut scaled = scale::apply(&resource, current, &applied)
             .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), &name, &errors))?;
@@ -123,7 +126,10 @@ fn merged(write: &Write<'_>, current: Option<&Value>, config: &Value, force: boo
     let resource = write.resource;
     let live = current.map_or(Value::Null, |current| render::typed(resource, current));
     let api_version = resource.api_version();
-    let mut value = apply::apply(write.ownership(&api_version), &live, config, force)
+    let mut value = write
+        .with_versions(|versions| {
+            apply::apply_across(write.ownership(&api_version), versions, &live, config, force)
+        })
         .map_err(|error| error.to_status())?;
     // The configuration was already checked; this normalizes its values.
     let fields = managed_fields::take(&mut value);

@@ -133,6 +133,7 @@ async fn mark_disrupted(
         applies: true,
         manager: String::new(),
         options: write.options.clone(),
+        conversions: Default::default(),
         ..*write
     };
     let mut edit = |current: &Value| {

@@ -179,7 +179,7 @@ impl Registry {
         // Custom resources are validated in the served version and converted last; the others are validated in the
         // stored version.
         let before = if custom { shown.clone() } else { view(stored, old) };
-        let mut new = edit(shown.value())?;
+        let mut new = write.conversions.complete(&self.webhooks, resource, || edit(shown.value())).await?;
         let key = self.storage.key(stored, &write.item(name));
         check_identity(write, name, source, old, &new, &key)?;
         keep_system_metadata(&mut new, old.value());
@@ -213,7 +213,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(resource), name, &errors));
         }
-        write.record(before.value(), &mut new);
+        write.record_update(&self.webhooks, shown.value(), &mut new).await;
         let charge = self.admission.validate(self, &attributes, &new).await?;
         if custom {
             new = conversion::to_stored(&self.webhooks, resource, new).await?;

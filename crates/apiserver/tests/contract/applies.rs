@@ -7,7 +7,7 @@ use crate::client::{Answer, Server, start, version};
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-async fn apply(server: &Server, path: &str, manager: &str, config: &Value) -> Answer {
+pub(crate) async fn apply(server: &Server, path: &str, manager: &str, config: &Value) -> Answer {
     let separator = if path.contains('?') { '&' } else { '?' };
     let path = format!("{path}{separator}fieldManager={manager}");
     server.send("PATCH", &path, &[("content-type", "application/apply-patch+yaml")], config.to_string()).await

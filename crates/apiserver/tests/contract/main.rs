@@ -21,6 +21,7 @@ mod pods;
 mod policies;
 mod reads;
 mod slow;
+mod storage_versions;
 mod watches;
 mod webhooks;
 mod writes;

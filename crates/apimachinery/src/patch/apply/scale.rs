@@ -9,7 +9,7 @@ use serde_json::json;
 use super::managers::{Manager, Managers, Owned};
 use super::path::Step;
 use super::set::FieldSet;
-use super::{ApplyError, Write, apply};
+use super::{ApplyError, Versions, Write, apply};
 use crate::{Value, meta};
 
 /// The Scale after applying `config`, and the text of the object's new `managedFields`.
@@ -19,6 +19,28 @@ pub fn apply_scale(
     write: Write<'_>,
     object: &Value,
     path: &[String],
+    scale: Value,
+    config: &Value,
+    force: bool,
+) -> Result<(Value, Value), ApplyError> {
+    apply_scale_across(write, Versions::default(), object, path, scale, config, force)
+}
+
+/// Whether any manager owns the replicas, which are at `path` in the object's version.
+pub fn replicas_are_owned(versions: Versions<'_>, object: &Value, path: &[String]) -> bool {
+    let here: Vec<Step> = path.iter().cloned().map(Step::Field).collect();
+    let owns = |owned: &Owned| {
+        owned.fields.set().has(versions.replicas_path(&owned.api_version).as_ref().unwrap_or(&here))
+    };
+    Managers::read(object).is_some_and(|managers| managers.entries.values().any(owns))
+}
+
+/// Like `apply_scale`, for an object whose versions may have the replicas at different paths.
+pub fn apply_scale_across(
+    write: Write<'_>,
+    versions: Versions<'_>,
+    object: &Value,
+    path: &[String],
     mut scale: Value,
     config: &Value,
     force: bool,
@@ -26,6 +48,7 @@ pub fn apply_scale(
     let steps = |names: &mut dyn Iterator<Item = String>| names.map(Step::Field).collect::<Vec<_>>();
     let here = steps(&mut path.iter().cloned());
     let there = steps(&mut ["spec", "replicas"].iter().map(|name| (*name).to_owned()));
+    let path_of = |owned: &Owned| versions.replicas_path(&owned.api_version).unwrap_or_else(|| here.clone());
     let only = |path: &[Step]| {
         let mut set = FieldSet::default();
         set.insert(path);
@@ -37,7 +60,9 @@ pub fn apply_scale(
     };
     let mut managers = Managers::read(object).unwrap_or_default();
     let mut owners = Managers::default();
-    for (manager, owned) in managers.entries.iter().filter(|(_, owned)| owned.fields.set().has(&here)) {
+    for (manager, owned) in
+        managers.entries.iter().filter(|(_, owned)| owned.fields.set().has(&path_of(owned)))
+    {
         let owned = Owned {
             fields: only(&there).into(),
             api_version: write.api_version.to_owned(),
@@ -51,8 +76,9 @@ pub fn apply_scale(
     let mut owners = Managers::read(&scale).unwrap_or_default();
     owners.entries.retain(|_, owned| owned.fields.set().has(&there));
     for (manager, owned) in &mut managers.entries {
-        if owners.entries.remove(&shown(manager)).is_none() && owned.fields.set().has(&here) {
-            owned.fields = owned.fields.set().difference(&only(&here)).into();
+        let path = path_of(owned);
+        if owners.entries.remove(&shown(manager)).is_none() && owned.fields.set().has(&path) {
+            owned.fields = owned.fields.set().difference(&only(&path)).into();
         }
     }
     managers.drop_empty();

@@ -525,7 +525,9 @@ fn a_creator_owns_all_that_the_new_object_says() {
         for object in [&pod, &bare] {
             let (mut created, mut updated) = (object.clone(), object.clone());
             record_update(write, &Value::Null, &mut created);
-            write.updated(&write.nothing(), object, Managers::default(), "m").write(&mut updated);
+            write
+                .updated(&write.nothing(), object, Managers::default(), "m", &Elsewhere::new())
+                .write(&mut updated);
             unfold(&mut updated);
             assert_eq!(created.to_string(), updated.to_string());
         }

@@ -127,7 +127,9 @@ impl<'a> Subject<'a> {
     pub(crate) async fn old(&self, to: &Arc<Resource>) -> Result<Option<Value>, Status> {
         let Some(old) = self.attributes.old else { return Ok(None) };
         let object = Arc::new(Object::unsaved(old.clone(), 0));
-        let mut shown = Value::clone(self.registry.show(to, &object).await?.value());
+        let requested =
+            Value::clone(self.registry.show(self.attributes.write.ruled_by(), &object).await?.value());
+        let mut shown = self.converted(requested, self.attributes.write.ruled_by(), to).await?;
         managed_fields::unfold(&mut shown);
         Ok(Some(self.in_place(shown, to)))
     }
@@ -173,9 +175,7 @@ impl<'a> Subject<'a> {
         if (&from.group, &from.version) == (&to.group, &to.version) {
             return Ok(value);
         }
-        let stored = conversion::to_stored(self.registry.webhooks(), from, value).await?;
-        let shown = self.registry.show(to, &Arc::new(Object::unsaved(stored, 0))).await?;
-        Ok(Value::clone(shown.value()))
+        conversion::between(self.registry.webhooks(), from, to, value).await
     }
 
     /// Group, version and kind of the object that is passed on.
