@@ -5,7 +5,10 @@
 //! twice is applying once, and a value that a client set is never changed.
 //! Not here: what depends on other objects (allocated addresses, admission), times, and names.
 
+mod pod_resources;
 mod rows;
+
+pub use pod_resources::qos_class;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -233,7 +236,7 @@ fn depending(type_name: &str, members: &mut Object) {
         "flowcontrol.v1.LimitResponse" if text(members, "type") == "Queue" => {
             set_missing(members, "queuing", || json!({}));
         }
-        "resource.v1.ExactDeviceRequest"
+        "resource.v1.DeviceSubRequest" | "resource.v1.ExactDeviceRequest"
             if text(members, "allocationMode") == "ExactCount"
                 && members.get("count").is_none_or(json::is_zero) =>
         {
@@ -279,6 +282,7 @@ fn pod(members: &mut Object) {
             }
         }
     }
+    pod_resources::complete(spec);
 }
 
 fn requests_from_limits(resources: &mut Object) {
@@ -458,7 +462,8 @@ fn stateful_set(members: &mut Object) {
 fn node_ranges(members: &mut Object) {
     let first = members.get("podCIDRs").and_then(|ranges| ranges.get(0)).cloned();
     match (first, members.get("podCIDR").cloned()) {
-        (None, Some(range)) => {
+        // The older field wins, because older clients change only that one.
+        (first, Some(range)) if first.as_ref() != Some(&range) => {
             members.insert("podCIDRs".to_owned(), json!([range]));
         }
         (Some(range), None) => {
@@ -486,29 +491,6 @@ fn autoscaler(members: &mut Object) {
         }
         set_missing(rules, "selectPolicy", || "Max".into());
         set_missing(rules, "policies", || policies);
-    }
-}
-
-/// `Guaranteed`, `Burstable` or `BestEffort`, from the CPU and memory of a pod's containers.
-pub fn qos_class(spec: &Value) -> &'static str {
-    let amount = |resources: &Value, side: &str, name: &str| {
-        Quantity::from_value(&resources[side][name]).ok().filter(|amount| !amount.is_zero())
-    };
-    let lists =
-        ["containers", "initContainers"].map(|list| spec[list].as_array().map_or(&[][..], Vec::as_slice));
-    let all: Vec<&Value> = lists.into_iter().flatten().map(|container| &container["resources"]).collect();
-    let (mut any, mut guaranteed) = (false, !all.is_empty());
-    for resources in all {
-        for name in ["cpu", "memory"] {
-            let (request, limit) = (amount(resources, "requests", name), amount(resources, "limits", name));
-            any |= request.is_some() || limit.is_some();
-            guaranteed &= limit.is_some() && request.is_none_or(|request| Some(request) == limit);
-        }
-    }
-    match (any, guaranteed) {
-        (false, _) => "BestEffort",
-        (true, true) => "Guaranteed",
-        (true, false) => "Burstable",
     }
 }
 

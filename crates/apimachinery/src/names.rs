@@ -208,6 +208,30 @@ pub fn environment_name(text: &str) -> Vec<String> {
     errors
 }
 
+/// The names of a device's attributes and capacities.
+pub fn c_identifier(text: &str) -> Vec<String> {
+    let starts_well = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    if starts_well && text.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'_') {
+        return Vec::new();
+    }
+    let text = "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'";
+    vec![pattern(text, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
+}
+
+/// The reason of a condition.
+pub fn condition_reason(text: &str) -> Vec<String> {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    if text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.ends_with(is_word)
+        && text.chars().all(|c| is_word(c) || matches!(c, ',' | ':'))
+    {
+        return Vec::new();
+    }
+    let text = "a condition reason must start with alphabetic character, optionally followed by a string of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
+    let examples = ["my_name", "MY_NAME", "MyName", "ReasonA,ReasonB", "ReasonA:ReasonB"];
+    vec![pattern(text, "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", &examples)]
+}
+
 /// Names of container and service ports.
 pub fn port_name(text: &str) -> Vec<String> {
     let mut errors = too_long(text, 15, "characters");

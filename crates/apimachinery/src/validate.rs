@@ -9,8 +9,10 @@ mod admission;
 mod api_services;
 mod at;
 mod certificates;
+mod conditions;
 mod cron;
 mod data;
+mod devices;
 mod flowcontrol;
 mod go;
 mod ip;
@@ -18,6 +20,7 @@ mod jobs;
 mod labels;
 mod metadata;
 mod mutating_policies;
+mod namespaces;
 mod networking;
 mod nodes;
 mod pod;
@@ -25,20 +28,26 @@ mod rbac;
 mod resources;
 mod scaling;
 mod services;
+mod status;
 mod storage;
 mod volume;
 mod warnings;
 mod workloads;
 
 use at::{At, Complaints};
+pub use devices::{DeviceId, device_selectors};
+
+use std::collections::HashSet;
 
 use serde_json::json;
 
 use crate::kinds::Resource;
 use crate::status::FieldError;
-use crate::{Object, Value, json, names, structural};
+use crate::{Object, Value, defaults, json, names, structural};
 
 const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
+/// The field that upstream names in an error about the whole object.
+const WHOLE_OBJECT: &str = "[]";
 
 /// Judges an object that is to be created. `resource` is what the request named, `value` the stored form.
 pub fn create(resource: &Resource, value: &Value) -> Vec<FieldError> {
@@ -64,14 +73,73 @@ pub fn update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> 
     if has_same_content(new, old) {
         return errors;
     }
-    let mut wrong = judged(new, |at| content(resource.type_name, at, Some(old)));
-    if !wrong.is_empty() {
-        let known = judged(old, |at| content(resource.type_name, at, Some(old)));
-        wrong.retain(|error| !known.contains(error));
-    }
-    errors.extend(wrong);
-    errors.extend(judged(new, |at| changes(resource.type_name, at, old)));
+    errors.extend(caused(new, old, |at| content(resource.type_name, at, Some(old))));
+    errors.extend(changed(resource, new, old, |at, old| changes(resource.type_name, at, old)));
     errors
+}
+
+/// Validates a write to `pods/resize`.
+pub fn update_resources(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+    match pod::why_not_resizable(old) {
+        Some(why) => judged(new, |at| at.get(WHOLE_OBJECT).forbidden(why)),
+        None => update_part(resource, new, old, pod::resize),
+    }
+}
+
+/// Validates a write to `pods/ephemeralcontainers`.
+pub fn update_ephemeral_containers(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+    match pod::is_mirror(old) {
+        true => judged(new, |at| {
+            at.get(WHOLE_OBJECT).forbidden("static pods do not support ephemeral containers")
+        }),
+        false => update_part(resource, new, old, pod::ephemeral_containers),
+    }
+}
+
+/// Validates a write to `namespaces/finalize`.
+pub fn update_finalizers(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+    let mut errors = metadata_update(resource, new, old);
+    errors.extend(caused(new, old, namespaces::finalize));
+    errors
+}
+
+/// A subresource that changes the spec has all rules of its kind, and its own rules about what may change.
+fn update_part(
+    resource: &Resource,
+    new: &Value,
+    old: &Value,
+    rules: fn(&At<'_, '_>, &Value),
+) -> Vec<FieldError> {
+    let mut errors = metadata_update(resource, new, old);
+    errors.extend(caused(new, old, |at| content(resource.type_name, at, Some(old))));
+    errors.extend(changed(resource, new, old, rules));
+    errors
+}
+
+/// The errors of `new` that `old` does not have. An object that was stored under laxer rules stays writable.
+fn caused(new: &Value, old: &Value, rules: impl Fn(&At<'_, '_>)) -> Vec<FieldError> {
+    let mut errors = judged(new, &rules);
+    if !errors.is_empty() {
+        let known: HashSet<String> = judged(old, &rules).iter().map(ToString::to_string).collect();
+        errors.retain(|error| !known.contains(&error.to_string()));
+    }
+    errors
+}
+
+/// The errors of rules about what may change. A default that did not exist when `old` was stored is no change.
+fn changed(
+    resource: &Resource,
+    new: &Value,
+    old: &Value,
+    rules: impl Fn(&At<'_, '_>, &Value),
+) -> Vec<FieldError> {
+    let errors = judged(new, |at| rules(at, old));
+    if errors.is_empty() || !resource.is_stored_form() {
+        return errors;
+    }
+    let mut old = old.clone();
+    defaults::apply(resource, &mut old);
+    judged(new, |at| rules(at, &old))
 }
 
 /// Whether all fields are equal that the rules of any kind read. Only some metadata fields are not read.
@@ -93,19 +161,7 @@ pub fn update_status(resource: &Resource, new: &Value, old: &Value) -> Vec<Field
         errors.extend(structural::object::update_status(custom.schema(), custom.scale.as_ref(), new, old));
         return errors;
     }
-    errors.extend(judged(new, |at| match resource.type_name {
-        "core.v1.Pod" => pod::status(at, old),
-        "core.v1.Node" => nodes::node_status(at),
-        "core.v1.ResourceQuota" => resources::quota_status(&at.get("status")),
-        "core.v1.Service" => services::balancer_status(at, true),
-        "networking.v1.Ingress" => services::balancer_status(at, false),
-        "policy.v1.PodDisruptionBudget" => scaling::disruption_budget_status(at),
-        "autoscaling.v1.HorizontalPodAutoscaler" | "autoscaling.v2.HorizontalPodAutoscaler" => {
-            scaling::autoscaler_status(at);
-        }
-        name if name.starts_with("apps.") || name == "core.v1.ReplicationController" => workloads::status(at),
-        _ => {}
-    }));
+    errors.extend(caused(new, old, |at| status::update(resource.type_name, at, old)));
     errors
 }
 
@@ -127,6 +183,7 @@ pub fn warnings(resource: &Resource, value: &Value) -> Vec<String> {
         "core.v1.Pod" => warnings::pod(at),
         "core.v1.PodTemplate" => warnings::pod(&at.get("template")),
         "core.v1.PersistentVolume" => warnings::volume(at),
+        "resource.v1.ResourceSlice" => devices::slice_warnings(at),
         "batch.v1.CronJob" => {
             let spec = at.get("spec");
             let job = spec.get("jobTemplate");
@@ -182,9 +239,11 @@ fn content(type_name: &str, at: &At<'_, '_>, old: Option<&Value>) {
         "core.v1.Endpoints" => services::endpoints(at),
         "core.v1.Event" => data::event(at, false, old.is_none()),
         "core.v1.LimitRange" => resources::limit_range(at),
+        "core.v1.Namespace" => namespaces::namespace(at),
         "core.v1.Node" => nodes::node(at),
         "core.v1.PersistentVolume" => storage::volume(at),
         "core.v1.PersistentVolumeClaim" => storage::claim_spec(&at.get("spec")),
+        "core.v1.Pod" if old.is_some() => pod::whole(at),
         "core.v1.Pod" => pod::create(at),
         "core.v1.PodTemplate" => pod::template(&at.get("template")),
         "core.v1.ReplicationController" => workloads::replication_controller(at),
@@ -206,6 +265,10 @@ fn content(type_name: &str, at: &At<'_, '_>, old: Option<&Value>) {
         "rbac.v1.ClusterRoleBinding" => rbac::binding(at, false),
         "rbac.v1.Role" => rbac::role(at, true),
         "rbac.v1.RoleBinding" => rbac::binding(at, true),
+        "resource.v1.DeviceClass" => devices::class(at),
+        "resource.v1.ResourceClaim" => devices::claim(at),
+        "resource.v1.ResourceClaimTemplate" => devices::claim_template(at),
+        "resource.v1.ResourceSlice" => devices::slice(at),
         "scheduling.v1.PriorityClass" => scaling::priority_class(at),
         "storage.v1.CSIDriver" => storage::driver(at),
         "storage.v1.CSINode" => storage::node_drivers(at),
@@ -261,6 +324,8 @@ fn changes(type_name: &str, at: &At<'_, '_>, old: &Value) {
             let [group, kind, name] = ["apiGroup", "kind", "name"].map(|field| &role.value()[field]);
             role.invalid_as(json!({"APIGroup": group, "Kind": kind, "Name": name}), "cannot change roleRef");
         }
+        "resource.v1.ResourceClaim" | "resource.v1.ResourceClaimTemplate" => keep(&["spec"]),
+        "resource.v1.ResourceSlice" => devices::slice_update(at, old),
         "scheduling.v1.PriorityClass" => scaling::priority_class_update(at, old),
         "storage.v1.CSIDriver" => {
             keep_in_spec(&["volumeLifecycleModes"]);

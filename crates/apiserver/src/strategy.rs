@@ -1,19 +1,22 @@
 //! Differences between kinds when objects are written.
 //!
 //! Most of them are flags in the table of kinds; a few kinds with special rules have a file here.
-//! Invariant: these functions are pure, except `addresses` and `node_ports`, which reserve addresses and ports in the
-//! store.
+//! Invariant: these functions read at most the clock, except `addresses` and `node_ports`, which reserve addresses and
+//! ports in the store, and `devices`, which reads namespaces and asks the authorizer.
 //! Not here: validation against the schema and per-kind rules (apimachinery), admission (admission.rs).
 
 pub(crate) mod addresses;
+pub(crate) mod devices;
 mod holdings;
 mod job;
 pub(crate) mod namespace;
 mod node_ports;
 pub(crate) mod pod;
+mod pod_parts;
 pub(crate) mod scale;
 mod service;
 pub(crate) mod signing_request;
+mod status;
 mod volume;
 
 use apimachinery::Value;
@@ -30,7 +33,6 @@ use crate::registry::Part;
 const DECISION_SIZE_BYTES_MAX: usize = 256 * 1024;
 /// Largest object. Source: etcd's default `--max-request-bytes`, minus the key and the compare.
 const OBJECT_SIZE_BYTES_MAX: usize = 1_500_000;
-const FINALIZERS: &str = "finalizers";
 /// Daemon sets count the changes of their template in this annotation.
 pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
@@ -62,6 +64,7 @@ pub(crate) fn prepare_create(stored: &Resource, value: &mut Value, caller: &User
         ("certificates.k8s.io", "CertificateSigningRequest") => {
             signing_request::prepare_create(value, caller)
         }
+        (devices::GROUP, "ResourceSlice") => devices::prepare_slice(value, None),
         _ => {}
     }
 }
@@ -117,18 +120,18 @@ pub(crate) fn prepare_update(stored: &Resource, part: Part, new: &mut Value, old
                 ("", "PersistentVolumeClaim") => volume::match_sources(new, Some(old)),
                 ("", "Service") => service::prepare_update(new, old),
                 ("apps", "DaemonSet") => count_template(new, Some(old)),
+                (devices::GROUP, "ResourceSlice") => devices::prepare_slice(new, Some(old)),
                 _ if is_definitions(stored) => remember_stored_version(new),
                 _ => {}
             }
         }
-        Part::Status | Part::Approval => keep_all_but_status(stored, new, old),
+        Part::Status | Part::Approval => status::prepare_update(stored, new, old),
         Part::Finalize => {
-            let finalizers = new.get("spec").and_then(|spec| spec.get(FINALIZERS)).cloned();
-            *new = old.clone();
-            namespace::set_finalizers(new, finalizers);
+            keep(new, old, "status");
+            namespace::set_name_label(new);
         }
-        Part::EphemeralContainers => pod::keep_all_but_ephemeral_containers(new, old),
-        Part::Resize => pod::keep_all_but_resources(new, old),
+        Part::EphemeralContainers => pod_parts::prepare_ephemeral_containers(new, old),
+        Part::Resize => pod_parts::prepare_resize(new, old),
     }
     if is_signing_request(stored) {
         signing_request::prepare_update(part, new, old);
@@ -156,39 +159,6 @@ fn remember_stored_version(definition: &mut Value) {
     {
         versions.push(stored);
     }
-}
-
-/// Takes the new status, and of the metadata only the fields that a status update may change.
-fn keep_all_but_status(stored: &Resource, new: &mut Value, old: &Value) {
-    let mut sent = new.as_object_mut().map(std::mem::take).unwrap_or_default();
-    let (status, metadata) = (sent.shift_remove("status"), sent.shift_remove("metadata"));
-    let mut kept = Map::new();
-    for (name, value) in old.as_object().into_iter().flatten() {
-        // Equal fields are moved instead of copied.
-        let sent = sent.get_mut(name).filter(|sent| json::is_same(sent, value));
-        let value = match name.as_str() {
-            "status" => Value::Null,
-            "metadata" if stored.custom.is_none() && metadata.is_some() => Value::Null,
-            _ => sent.map_or_else(|| value.clone(), Value::take),
-        };
-        kept.insert(name.clone(), value);
-    }
-    match status {
-        Some(status) => kept.insert("status".to_owned(), status),
-        None => kept.shift_remove("status"),
-    };
-    let mut kept = Value::Object(kept);
-    if stored.custom.is_some() {
-        let owners = metadata.as_ref().and_then(|metadata| metadata.get("managedFields")).cloned();
-        meta::of_mut(&mut kept).set("managedFields", owners);
-    } else if let Some(metadata) = metadata {
-        kept["metadata"] = metadata;
-    }
-    if is(stored, "", "Pod") {
-        let owners = meta::of(old).field("ownerReferences").cloned();
-        meta::of_mut(&mut kept).set("ownerReferences", owners);
-    }
-    *new = kept;
 }
 
 fn annotations(value: &Value) -> Vec<(&str, &str)> {

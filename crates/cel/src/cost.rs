@@ -141,8 +141,11 @@ impl Estimator<'_> {
             Kind::Select(operand, field) => {
                 let cost = self.cost(operand);
                 let is_part = matches!(self.type_(operand.id), Type::Map(_) | Type::Object(_));
-                self.known[expr.id].place =
-                    self.part(operand.id, |declared| declared.field_or_word(field).cloned());
+                self.known[expr.id].place = self.part(operand.id, |declared| {
+                    let attribute =
+                        || declared.elements().filter(|value| value.name == crate::devices::ATTRIBUTE);
+                    declared.field_or_word(field).or_else(attribute).cloned()
+                });
                 if is_part { cost.plus(ONE) } else { cost }
             }
             Kind::Test(operand, _) => self.cost(operand),

@@ -14,6 +14,7 @@ mod ast;
 mod checker;
 mod cost;
 pub mod declare;
+pub mod devices;
 mod eval;
 pub mod issues;
 mod lexer;

@@ -30,6 +30,7 @@ const FAILED: &str = "simulation.binnacle.dev/failed";
 const FEATURES: &[&str] = &[
     "GuaranteedQoSPodCPUResize",
     "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
     "RestartAllContainersOnContainerExits",
     "UserNamespacesHostNetworkSupport",
 ];

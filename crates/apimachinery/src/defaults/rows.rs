@@ -141,6 +141,7 @@ pub(super) const ROWS: &[Row] = &[
     ("networking.v1.IngressClassParametersReference", "scope", Text("Cluster")),
     ("networking.v1.NetworkPolicyPort", "protocol", Text("TCP")),
     ("rbac.v1.RoleRef", "apiGroup", Text("rbac.authorization.k8s.io")),
+    ("resource.v1.DeviceSubRequest", "allocationMode", Text("ExactCount")),
     ("resource.v1.DeviceToleration", "operator", Text("Equal")),
     ("resource.v1.ExactDeviceRequest", "allocationMode", Text("ExactCount")),
     ("scheduling.v1.PriorityClass", "preemptionPolicy", Text("PreemptLowerPriority")),

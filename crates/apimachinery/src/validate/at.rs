@@ -52,6 +52,14 @@ impl<'v, 'p> At<'v, 'p> {
         At { value, path: self.path.key(name), complaints: self.complaints }
     }
 
+    pub(super) fn item<'q>(&'q self, index: usize) -> At<'v, 'q> {
+        At {
+            value: self.value.get(index).unwrap_or(&NULL),
+            path: self.path.index(index),
+            complaints: self.complaints,
+        }
+    }
+
     pub(super) fn items<'q>(&'q self) -> impl Iterator<Item = At<'v, 'q>> + use<'q, 'v> {
         let items = self.value.as_array().into_iter().flatten().enumerate();
         items.map(move |(index, value)| At {
@@ -207,6 +215,19 @@ impl<'v, 'p> At<'v, 'p> {
     pub(super) fn one_of(&self, allowed: &[&str]) {
         if !self.is_empty() && !allowed.contains(&self.text()) {
             self.unsupported(allowed);
+        }
+    }
+
+    /// Like `one_of`, but an empty value is not supported either.
+    pub(super) fn exactly_one_of(&self, allowed: &[&str]) {
+        if !allowed.contains(&self.text()) {
+            self.unsupported_as(self.text(), allowed);
+        }
+    }
+
+    pub(super) fn bytes_at_most(&self, size_bytes_max: usize) {
+        if self.text().len() > size_bytes_max {
+            self.too_long(size_bytes_max);
         }
     }
 

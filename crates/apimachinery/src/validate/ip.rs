@@ -139,6 +139,18 @@ pub(super) fn range(at: &At<'_, '_>) -> Option<Range> {
     range_in(at, at.text())
 }
 
+/// Requires an address with the length of its network's prefix, in the shortest notation.
+pub(super) fn interface_address(at: &At<'_, '_>) {
+    let Some((range, address, _)) = Range::parse(at.text()) else {
+        return at.invalid("must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)");
+    };
+    let bits = if is_mapped(address) && range.bits > 32 { range.bits.saturating_sub(96) } else { range.bits };
+    let canonical = format!("{}/{bits}", address.to_canonical());
+    if canonical != at.text() {
+        at.invalid(format!("must be in canonical form ({canonical:?})"));
+    }
+}
+
 /// At most one range or address for each family.
 pub(super) fn one_of_each_family(given: &[IpAddr]) -> bool {
     let of_v4 = given.iter().filter(|address| address.is_ipv4()).count();

@@ -1,5 +1,9 @@
 //! Jobs and cron jobs. Facts: upstream's `pkg/apis/batch/validation`.
 
+mod status;
+
+pub(super) use status::status;
+
 use std::collections::BTreeSet;
 
 use super::at::At;

@@ -98,12 +98,13 @@ pub(super) fn common(metadata: &At<'_, '_>) {
 
 /// Finalizers of built-in kinds need a domain, except for a few well-known ones.
 pub(super) fn known_finalizers(metadata: &At<'_, '_>) {
-    let finalizers = metadata.get("finalizers");
-    for finalizer in finalizers.items() {
-        let name = finalizer.text();
-        if !name.contains('/') && !["foregroundDeletion", "kubernetes", "orphan"].contains(&name) {
-            finalizer.invalid("name is neither a standard finalizer name nor is it fully qualified");
-        }
+    metadata.get("finalizers").items().for_each(|finalizer| known_finalizer(&finalizer));
+}
+
+pub(super) fn known_finalizer(finalizer: &At<'_, '_>) {
+    let name = finalizer.text();
+    if !name.contains('/') && !["foregroundDeletion", "kubernetes", "orphan"].contains(&name) {
+        finalizer.invalid("name is neither a standard finalizer name nor is it fully qualified");
     }
 }
 

@@ -4,7 +4,9 @@
 
 mod container;
 mod placement;
+mod resize;
 mod security;
+mod status;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +17,9 @@ use crate::{Value, names};
 
 pub(super) use container::port_or_name;
 pub(super) use placement::{node_selector, taint_effect, tolerations, topology_term};
-pub(super) use update::{status, update};
+pub(super) use resize::{resize, why_not_resizable};
+pub(super) use status::status;
+pub(super) use update::{ephemeral_containers, update};
 
 /// Fields of a pod that may be environment variables of its containers.
 const VARIABLE_FIELDS: &[&str] = &[
@@ -59,6 +63,11 @@ pub(super) fn create(pod: &At<'_, '_>) {
     security::annotations_match(pod);
 }
 
+/// Whether the pod shows a static pod of a kubelet.
+pub(super) fn is_mirror(pod: &Value) -> bool {
+    !pod["metadata"]["annotations"][MIRROR].is_null()
+}
+
 /// Validates the assignment of a pod to a node.
 pub(super) fn binding(binding: &At<'_, '_>) {
     let target = binding.get("target");
@@ -70,7 +79,7 @@ pub(super) fn binding(binding: &At<'_, '_>) {
 }
 
 /// Rules that hold for a pod at all times.
-fn whole(pod: &At<'_, '_>) {
+pub(super) fn whole(pod: &At<'_, '_>) {
     let (metadata, spec) = (pod.get("metadata"), pod.get("spec"));
     annotations(&metadata.get("annotations"), &spec);
     judge_spec(&spec, Some(&metadata));
@@ -111,9 +120,19 @@ pub(super) fn template(template: &At<'_, '_>) {
 /// Checks annotations with a meaning to the server.
 fn annotations(annotations: &At<'_, '_>, spec: &At<'_, '_>) {
     const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+    const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
     let mirror = annotations.key(MIRROR);
     if mirror.exists() && spec.get("nodeName").is_empty() {
         mirror.invalid("must set spec.nodeName if mirror pod annotation is set");
+    }
+    let text = annotations.key(TOLERATIONS).text();
+    match serde_json::from_str::<Option<Vec<crate::Object>>>(text) {
+        _ if text.is_empty() => {}
+        Ok(list) => {
+            let list = Value::from(list.unwrap_or_default());
+            placement::tolerations(&annotations.get(TOLERATIONS).with(&list));
+        }
+        Err(error) => annotations.invalid_as(TOLERATIONS, error.to_string()),
     }
     let cost = annotations.key(DELETION_COST);
     let plain = |text: &str| text.parse::<i32>().is_ok_and(|cost| cost.to_string() == text);

@@ -52,12 +52,12 @@ fn is_quota(name: &str) -> bool {
         || name.strip_prefix("requests.").is_some_and(is_huge_pages)
 }
 
-fn is_native(name: &str) -> bool {
+pub(super) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
 /// A resource of a device plugin, such as `nvidia.com/gpu`. It is an integer and cannot be overcommitted.
-fn is_extended(name: &str) -> bool {
+pub(super) fn is_extended(name: &str) -> bool {
     !is_native(name)
         && !name.starts_with("requests.")
         && names::qualified_name(&format!("requests.{name}")).is_empty()

@@ -242,13 +242,90 @@ pub(super) fn attachment(attachment: &At<'_, '_>) {
         (true, false) => {
             name.need("must specify non empty persistentVolumeName");
         }
-        (false, true) if !inline.get("csi").exists() => {
-            inline.get("csi").required("has to be specified in the context of inline volumes");
-        }
-        (false, true) => {}
+        (false, true) => inline_volume(&inline),
     }
     spec.get("nodeName").format_even_empty(names::dns1123_subdomain);
     name.format(names::dns1123_subdomain);
+}
+
+/// The spec of a volume that exists only in an attachment.
+fn inline_volume(spec: &At<'_, '_>) {
+    const NOT_INLINE: &str = "may not be specified in the context of inline volumes";
+    for field in ["claimRef", "capacity"].iter().filter(|field| spec.get(field).exists()) {
+        spec.get(field).forbidden(NOT_INLINE);
+    }
+    if !spec.get("csi").exists() {
+        spec.get("csi").required("has to be specified in the context of inline volumes");
+    }
+    access_modes(spec, "");
+    let policy = spec.get("persistentVolumeReclaimPolicy");
+    if !matches!(policy.text(), "" | "Retain") {
+        policy.forbidden("may only be Retain in the context of inline volumes");
+    }
+    if spec.get("nodeAffinity").exists() {
+        spec.get("nodeAffinity").forbidden(NOT_INLINE);
+    }
+    volume::one_source(spec, volume::OF_VOLUME);
+    if !spec.get("storageClassName").is_empty() {
+        spec.get("storageClassName").forbidden(NOT_INLINE);
+    }
+    let mode = spec.get("volumeMode");
+    if mode.exists() && mode.text() != "Filesystem" {
+        mode.forbidden("may not specify volumeMode other than Filesystem in the context of inline volumes");
+    }
+}
+
+pub(super) fn attachment_status(status: &At<'_, '_>) {
+    const MESSAGE_BYTES_MAX: usize = 1024;
+    let metadata = status.get("attachmentMetadata");
+    if metadata.entries().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+        > PARAMETERS_SIZE_BYTES_MAX
+    {
+        metadata.too_long(PARAMETERS_SIZE_BYTES_MAX);
+    }
+    for error in ["attachError", "detachError"].map(|field| status.get(field)) {
+        if error.get("message").len() > MESSAGE_BYTES_MAX {
+            // Upstream names the other limit here.
+            error.get("message").too_long(PARAMETERS_SIZE_BYTES_MAX);
+        }
+        error.get("errorCode").between(0, i64::from(i32::MAX));
+    }
+}
+
+pub(super) fn claim_status(status: &At<'_, '_>) {
+    const STATES: &[&str] = &[
+        "ControllerResizeInProgress",
+        "ControllerResizeInfeasible",
+        "NodeResizeInProgress",
+        "NodeResizeInfeasible",
+        "NodeResizePending",
+    ];
+    let not_negative = |amount: &At<'_, '_>| {
+        if let Some(negative) = amount.quantity().filter(|amount| amount.is_negative()) {
+            amount.invalid_as(negative.to_units(), "must be a valid resource quantity");
+        }
+    };
+    let is_resource = |map: &At<'_, '_>, name: &str| {
+        let before = map.complaints();
+        map.with(&Value::from(name)).format_even_empty(names::qualified_name);
+        if map.complaints() == before && super::resources::is_native(name) && name != "storage" {
+            map.unsupported_as(name, &["storage"]);
+        }
+        map.complaints() == before
+    };
+    status.get("capacity").entries().for_each(|(_, amount)| not_negative(&amount));
+    let (states, allocated) = (status.get("allocatedResourceStatuses"), status.get("allocatedResources"));
+    for (name, state) in states.entries() {
+        is_resource(&states, name);
+        if !STATES.contains(&state.text()) {
+            states.unsupported_as(name, STATES);
+        }
+    }
+    for (name, amount) in allocated.entries() {
+        if is_resource(&allocated, name) {
+            not_negative(&amount);
+        }
+    }
 }
 
 pub(super) fn driver(driver: &At<'_, '_>) {

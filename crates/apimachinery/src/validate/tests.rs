@@ -1,5 +1,8 @@
 //! Objects with their validation errors, one per line, in upstream's words.
 
+mod devices;
+mod every_kind;
+
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,10 +1,9 @@
-//! NodeDeclaredFeatureValidator: refuses an update of a running pod that needs features its node lacks.
+//! NodeDeclaredFeatureValidator: refuses a resize of a running pod that needs features its node lacks.
 //!
 //! Source: Kubernetes 1.36 plugin/pkg/admission/nodedeclaredfeatures and component-helpers
 //! `nodedeclaredfeatures/features`, the features that an update can need.
 //! Not here: which nodes are suitable for a new pod (scheduler).
 
-use apimachinery::amounts::Amounts;
 use apimachinery::status::Status;
 use apimachinery::{Value, meta};
 
@@ -18,7 +17,7 @@ pub(super) async fn check(
 ) -> Result<(), Status> {
     let concerns = attributes.operation == Operation::Update
         && attributes.is_about("", "pods")
-        && matches!(attributes.write.subresource, "" | "resize");
+        && attributes.write.subresource == "resize";
     let Some(old) = attributes.old.filter(|_| concerns) else { return Ok(()) };
     let name = pod["spec"]["nodeName"].as_str().unwrap_or_default();
     if name.is_empty() || meta::of(old).generation() == meta::of(pod).generation() {
@@ -45,16 +44,19 @@ pub(super) async fn check(
 
 /// The features that a node needs for this update.
 fn needed(old: &Value, new: &Value) -> Vec<&'static str> {
-    let requested = |pod: &Value| -> Vec<_> {
-        let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
-        containers.map(|container| Amounts::read(&container["resources"]["requests"]).get("cpu")).collect()
+    let init_containers = |pod: &Value| -> Vec<Value> {
+        let containers = pod["spec"]["initContainers"].as_array().into_iter().flatten();
+        containers
+            .filter(|one| one["restartPolicy"] != "Always")
+            .map(|one| one["resources"].clone())
+            .collect()
     };
     let mut needed = Vec::new();
-    if old["status"]["qosClass"] == "Guaranteed" && requested(old) != requested(new) {
-        needed.push("GuaranteedQoSPodCPUResize");
-    }
     if old["spec"]["resources"] != new["spec"]["resources"] {
         needed.push("InPlacePodLevelResourcesVerticalScaling");
+    }
+    if init_containers(old) != init_containers(new) {
+        needed.push("InPlacePodVerticalScalingInitContainers");
     }
     needed
 }
@@ -66,24 +68,19 @@ mod tests {
 
     #[test]
     fn only_some_changes_need_a_feature() {
-        let pod = |class: &str, cpu: &str, memory: &str, all: Value| {
-            let requests = json!({"cpu": cpu, "memory": memory});
-            json!({"spec": {"containers": [{"resources": {"requests": requests}}], "resources": all},
-                   "status": {"qosClass": class}})
-        };
-        let none = || Value::Null;
-        let guaranteed = pod("Guaranteed", "1", "1Gi", none());
-        for (old, new, expected) in [
-            (&guaranteed, pod("Guaranteed", "1000m", "2Gi", none()), &[][..]),
-            (&guaranteed, pod("Guaranteed", "2", "1Gi", none()), &["GuaranteedQoSPodCPUResize"]),
-            (&pod("Burstable", "1", "1Gi", none()), pod("Burstable", "2", "1Gi", none()), &[]),
-            (
-                &guaranteed,
-                pod("Guaranteed", "1", "1Gi", json!({"requests": {"cpu": "2"}})),
-                &["InPlacePodLevelResourcesVerticalScaling"],
-            ),
+        let size = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": cpu}});
+        let old = json!({"status": {"qosClass": "Guaranteed"}, "spec": {
+            "resources": size("1"), "containers": [{"resources": size("1")}],
+            "initContainers": [{"resources": size("1")}, {"resources": size("1"), "restartPolicy": "Always"}]}});
+        for (resized, expected) in [
+            ("/spec/containers/0/resources", &[][..]),
+            ("/spec/initContainers/1/resources", &[]),
+            ("/spec/initContainers/0/resources", &["InPlacePodVerticalScalingInitContainers"]),
+            ("/spec/resources", &["InPlacePodLevelResourcesVerticalScaling"]),
         ] {
-            assert_eq!(needed(old, &new), expected, "{new}");
+            let mut new = old.clone();
+            *new.pointer_mut(resized).unwrap() = size("2");
+            assert_eq!(needed(&old, &new), expected, "{resized}");
         }
     }
 }

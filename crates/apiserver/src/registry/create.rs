@@ -16,7 +16,7 @@ use crate::definitions::{GROUP, PLURAL};
 use crate::object::Object;
 use crate::render::now_s;
 use crate::storage::{Created, ExtraOp};
-use crate::strategy::{self, addresses::is_service};
+use crate::strategy::{self, addresses::is_service, devices};
 use crate::{authz, cluster_policy, feature_gates};
 
 /// Attempts to find a free name for `generateName`. Source: upstream registry/generic
@@ -143,6 +143,9 @@ impl Registry {
         let config = write.server.config();
         feature_gates::fields::drop_disabled(&config.feature_gates, write.stored(), &mut value, None);
         strategy::prepare_create(write.ruled_by(), &mut value, write.caller);
+        if !custom && write.resource.group == devices::GROUP {
+            errors.extend(Box::pin(devices::validate_create(self, write, &value)).await?);
+        }
         if !custom && !write.is_own() {
             errors.extend(validate::create(write.resource, &value));
         }

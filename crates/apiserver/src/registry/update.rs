@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use apimachinery::Value;
-use apimachinery::kinds::to_storage;
+use apimachinery::kinds::{Resource, to_storage};
 use apimachinery::status::{FieldError, FieldErrorKind, Status};
 use apimachinery::{defaults, meta, validate};
 
@@ -16,7 +16,7 @@ use crate::conversion;
 use crate::object::Object;
 use crate::render::view;
 use crate::storage::{ExtraOp, Swapped};
-use crate::strategy;
+use crate::strategy::{self, devices};
 use crate::{authz, cluster_policy, feature_gates};
 
 /// The part of an object that a request may change.
@@ -26,12 +26,25 @@ pub(crate) enum Part {
     Status,
     /// `certificatesigningrequests/approval`: only the conditions.
     Approval,
-    /// `namespaces/finalize`: only `spec.finalizers`.
+    /// `namespaces/finalize`: `spec.finalizers` and the metadata.
     Finalize,
     /// `pods/ephemeralcontainers`: containers for debugging are added.
     EphemeralContainers,
-    /// `pods/resize`: only the resources of containers.
+    /// `pods/resize`: only the resources of the pod and its containers.
     Resize,
+}
+
+impl Part {
+    /// Validates the new object against the old one, after the strategy has reset what this part may not change.
+    fn validation(self) -> fn(&Resource, &Value, &Value) -> Vec<FieldError> {
+        match self {
+            Part::Main => validate::update,
+            Part::Status | Part::Approval => validate::update_status,
+            Part::Finalize => validate::update_finalizers,
+            Part::EphemeralContainers => validate::update_ephemeral_containers,
+            Part::Resize => validate::update_resources,
+        }
+    }
 }
 
 /// Source of the new object.
@@ -183,7 +196,8 @@ impl Registry {
         let key = self.storage.key(stored, &write.item(name));
         check_identity(write, name, source, old, &new, &key)?;
         keep_system_metadata(&mut new, old.value());
-        if !matches!(part, Part::Status | Part::Approval) || custom {
+        // The status of a pod is the most frequent write, and only the spec has defaults.
+        if part != Part::Status || resource.type_name != "core.v1.Pod" {
             defaults::apply(resource, &mut new);
         }
         let attributes = Attributes { write, operation: Operation::Update, name, old: Some(old.value()) };
@@ -193,17 +207,13 @@ impl Registry {
         feature_gates::fields::drop_disabled(&config.feature_gates, stored, &mut new, Some(before.value()));
         strategy::prepare_update(write.ruled_by(), part, &mut new, before.value());
         let known = if custom { shown.value() } else { old.value() };
-        let mut errors = match part {
-            Part::Status | Part::Approval => {
-                self.rules.judge_keywords(resource, &new, known, validate::update_status).await?
-            }
-            Part::Main if write.is_own() => Vec::new(),
-            Part::EphemeralContainers => strategy::pod::check_ephemeral_containers(&new, old.value()),
-            Part::Resize => strategy::pod::check_resize(&new, old.value()),
-            Part::Main | Part::Finalize => {
-                self.rules.judge_keywords(resource, &new, known, validate::update).await?
-            }
-        };
+        let mut errors = Vec::new();
+        if !custom && resource.group == devices::GROUP {
+            errors = Box::pin(devices::validate_update(self, write, part, source, &new, known)).await?;
+        }
+        if part != Part::Main || !write.is_own() {
+            errors.extend(self.rules.judge_keywords(resource, &new, known, part.validation()).await?);
+        }
         if custom {
             self.rules.judge_object(write, &new, Some(shown.value()), &mut errors).await?;
         }

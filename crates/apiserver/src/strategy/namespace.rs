@@ -7,8 +7,7 @@ const FINALIZER: &str = "kubernetes";
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 pub(super) fn prepare_create(value: &mut Value) {
-    let name = meta::of(value).name().to_owned();
-    meta::of_mut(value).set_label(NAME_LABEL, &name);
+    set_name_label(value);
     let mut finalizers = finalizers(value);
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         finalizers.push(json!(FINALIZER));
@@ -18,12 +17,17 @@ pub(super) fn prepare_create(value: &mut Value) {
 
 /// The finalizers in the spec can only be changed through `/finalize`.
 pub(super) fn keep_finalizers(new: &mut Value, old: &Value) {
-    let name = meta::of(new).name().to_owned();
-    meta::of_mut(new).set_label(NAME_LABEL, &name);
+    set_name_label(new);
     set_finalizers(new, old.get("spec").and_then(|spec| spec.get("finalizers")).cloned());
 }
 
-pub(super) fn set_finalizers(value: &mut Value, finalizers: Option<Value>) {
+/// Selectors of network policies and webhooks trust this label, so no write can change it.
+pub(super) fn set_name_label(value: &mut Value) {
+    let name = meta::of(value).name().to_owned();
+    meta::of_mut(value).set_label(NAME_LABEL, &name);
+}
+
+fn set_finalizers(value: &mut Value, finalizers: Option<Value>) {
     let finalizers = finalizers.filter(|list| list.as_array().is_some_and(|list| !list.is_empty()));
     let spec = super::fields_of(value, "spec");
     match finalizers {

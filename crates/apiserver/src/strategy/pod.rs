@@ -2,14 +2,13 @@
 //!
 //! Rules and texts are upstream's (`pkg/registry/core/pod/{strategy.go,storage/storage.go}`).
 
-use apimachinery::quantity::Quantity;
 use apimachinery::status::{FieldError, GroupResource, Path, Status};
-use apimachinery::{Value, defaults, json, kinds, meta, time};
+use apimachinery::{Value, json, meta, time};
 use serde_json::json;
 
 use crate::record::{Encoded, Record};
 
-const EPHEMERAL: &str = "ephemeralContainers";
+const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 /// Source: upstream core/v1 `DefaultTerminationGracePeriodSeconds`.
 const GRACE_PERIOD_S: i64 = 30;
 /// Ten years: longer than any real grace period, and small enough to avoid overflows.
@@ -26,6 +25,44 @@ pub(super) fn prepare_create(pod: &mut Value) {
         pod["status"]["conditions"] = json!([condition]);
     }
     join_labels(pod);
+    copy_app_armor_annotations(pod);
+}
+
+/// A container without an AppArmor profile of its own gets that of its annotation, which is the older form.
+fn copy_app_armor_annotations(pod: &mut Value) {
+    let annotations = meta::of(pod).annotations();
+    let profiles = annotations.filter_map(|(key, value)| {
+        Some((key.strip_prefix(APP_ARMOR)?.to_owned(), app_armor_profile(value)?))
+    });
+    let profiles: Vec<(String, Value)> = profiles.collect();
+    if profiles.is_empty() || pod["spec"]["os"]["name"] == "windows" {
+        return;
+    }
+    let of_pod = pod["spec"]["securityContext"]["appArmorProfile"].clone();
+    for list in ["/spec/initContainers", "/spec/containers"] {
+        for container in pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            let found =
+                profiles.iter().find(|(name, profile)| container["name"] == *name && *profile != of_pod);
+            if let Some((_, profile)) = found {
+                super::fields_of(container, "securityContext")
+                    .entry("appArmorProfile")
+                    .or_insert_with(|| profile.clone());
+            }
+        }
+    }
+}
+
+fn app_armor_profile(annotation: &str) -> Option<Value> {
+    const NAME_BYTES_MAX: usize = 4095;
+    match annotation {
+        "unconfined" => Some(json!({"type": "Unconfined"})),
+        "runtime/default" => Some(json!({"type": "RuntimeDefault"})),
+        _ => {
+            let name = annotation.strip_prefix("localhost/")?;
+            let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.trim() == name;
+            is_valid.then(|| json!({"type": "Localhost", "localhostProfile": name}))
+        }
+    }
 }
 
 /// Terms with `matchLabelKeys` get this pod's values of these labels.
@@ -150,108 +187,6 @@ pub(crate) fn check_binding(binding: &Value) -> Vec<FieldError> {
     }
     if text(binding, "target", "name").is_empty() {
         errors.push(FieldError::required(&target.child("name"), ""));
-    }
-    errors
-}
-
-/// Restores everything that `pods/ephemeralcontainers` may not change.
-pub(super) fn keep_all_but_ephemeral_containers(new: &mut Value, old: &Value) {
-    let sent = new.get("spec").and_then(|spec| spec.get(EPHEMERAL)).cloned();
-    *new = old.clone();
-    match sent {
-        Some(sent) => super::fields_of(new, "spec").insert(EPHEMERAL.to_owned(), sent),
-        None => super::fields_of(new, "spec").shift_remove(EPHEMERAL),
-    };
-}
-
-/// Ephemeral containers can be added, each with a unique name, but not changed.
-pub(crate) fn check_ephemeral_containers(new: &Value, old: &Value) -> Vec<FieldError> {
-    let spec = Path::new("spec");
-    let path = spec.child(EPHEMERAL);
-    let mut errors = Vec::new();
-    let name =
-        |container: &Value| container.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let mut taken: Vec<String> = ["containers", "initContainers"]
-        .iter()
-        .flat_map(|field| list(new, "spec", field).map(name))
-        .collect();
-    for (index, container) in list(new, "spec", EPHEMERAL).enumerate() {
-        let at = path.index(index);
-        let name = name(container);
-        if name.is_empty() {
-            errors.push(FieldError::required(&at.child("name"), ""));
-        } else if taken.contains(&name) {
-            errors.push(FieldError::duplicate(&at.child("name"), name.clone()));
-        }
-        if container.get("image").and_then(Value::as_str).unwrap_or_default().is_empty() {
-            errors.push(FieldError::required(&at.child("image"), ""));
-        }
-        taken.push(name);
-    }
-    for known in list(old, "spec", EPHEMERAL) {
-        let kept = list(new, "spec", EPHEMERAL).find(|container| container.get("name") == known.get("name"));
-        let what = match kept {
-            Some(kept) if kept == known => continue,
-            Some(_) => "changed",
-            None => "removed",
-        };
-        let why = format!("existing ephemeral containers \"{}\" may not be {what}\n", name(known));
-        errors.push(FieldError::forbidden(&path, why));
-    }
-    errors
-}
-
-/// Restores everything that `pods/resize` may not change.
-pub(super) fn keep_all_but_resources(new: &mut Value, old: &Value) {
-    let mut kept = old.clone();
-    for field in ["containers", "initContainers"] {
-        let containers =
-            kept.get_mut("spec").and_then(|spec| spec.get_mut(field)).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten() {
-            let sent = list(new, "spec", field).find(|sent| sent.get("name") == container.get("name"));
-            let Some(sent) = sent else { continue };
-            for part in ["resources", "resizePolicy"] {
-                super::copy(container, sent, part);
-            }
-        }
-    }
-    *new = kept;
-}
-
-/// Refuses requests above their limits, and a resize of a finished pod.
-pub(crate) fn check_resize(new: &Value, old: &Value) -> Vec<FieldError> {
-    let spec = Path::new("spec");
-    let path = spec.child("containers");
-    let mut errors = Vec::new();
-    let class = |pod: &Value| {
-        let resource = kinds::find("", "v1", "pods");
-        resource.map(|resource| defaults::fresh_status(resource, pod)["qosClass"].clone()).unwrap_or_default()
-    };
-    let before = class(old);
-    if class(new) != before {
-        let why = "Pod QOS Class may not change as a result of resizing";
-        errors.push(FieldError::invalid(&spec, before, why));
-    }
-    if matches!(text(new, "status", "phase"), "Succeeded" | "Failed") {
-        errors.push(FieldError::forbidden(&spec, "Pod running in unsupported state may not be updated"));
-    }
-    for (index, container) in list(new, "spec", "containers").enumerate() {
-        let at = path.index(index);
-        let resources = at.child("resources");
-        let requests = container.get("resources").and_then(|resources| resources.get("requests"));
-        for (name, request) in requests.and_then(Value::as_object).into_iter().flatten() {
-            let limit = container.get("resources").and_then(|resources| resources.get("limits")?.get(name));
-            let over = match (Quantity::from_value(request), limit.map(Quantity::from_value)) {
-                (Ok(request), Some(Ok(limit))) => request > limit,
-                (Ok(_), None) => false,
-                _ => true,
-            };
-            if over {
-                let shown = limit.and_then(Value::as_str).unwrap_or_default();
-                let why = format!("must be less than or equal to {name} limit of {shown}");
-                errors.push(FieldError::invalid(&resources.child("requests"), request.clone(), why));
-            }
-        }
     }
     errors
 }

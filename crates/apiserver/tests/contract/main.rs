@@ -22,6 +22,7 @@ mod policies;
 mod reads;
 mod slow;
 mod storage_versions;
+mod subresources;
 mod watches;
 mod webhooks;
 mod writes;

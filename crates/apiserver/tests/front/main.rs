@@ -13,6 +13,7 @@ mod fixture;
 
 mod access;
 mod admission;
+mod device_claims;
 mod encryption;
 mod escalation;
 mod external_signer;

@@ -258,6 +258,11 @@ fn stop(pod: &Value, now: Now) -> Change {
 /// Derives phase and conditions from the containers.
 fn finish(pod: &Value, now: Now) -> Value {
     let mut status = pod["status"].clone();
+    // A resize takes effect at once. The API server refuses one if running containers report no resources.
+    for reported in status.get_mut("containerStatuses").and_then(Value::as_array_mut).into_iter().flatten() {
+        let container = list(pod, "spec.containers").iter().find(|one| one["name"] == reported["name"]);
+        reported["resources"] = container.and_then(|one| one.get("resources")).cloned().unwrap_or(json!({}));
+    }
     let containers = list(pod, "status.containerStatuses");
     let has_ended = |container: &Value| container["state"]["terminated"].is_object();
     if !containers.is_empty() && containers.iter().all(has_ended) {

@@ -14,13 +14,13 @@ const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
 const NOT_FOR_DEBUGGING: &[&str] = &[
     "ports",
     "resources",
+    "resizePolicy",
+    "restartPolicy",
+    "restartPolicyRules",
     "livenessProbe",
     "readinessProbe",
     "startupProbe",
     "lifecycle",
-    "resizePolicy",
-    "restartPolicy",
-    "restartPolicyRules",
 ];
 
 /// Calls `visit` for every container of a pod.
@@ -83,8 +83,12 @@ pub(super) fn all(spec: &At<'_, '_>, pod: &Pod<'_>) {
         if !target.is_empty() && !targets.contains(target.text()) {
             target.not_found("");
         }
-        for field in NOT_FOR_DEBUGGING.iter().filter(|field| !container.get(field).is_empty()) {
-            container.get(field).forbidden("cannot be set for an Ephemeral Container");
+        for field in NOT_FOR_DEBUGGING {
+            let at = container.get(field);
+            // Every container has `resources`, if only empty ones.
+            if at.exists() && (*field != "resources" || !at.is_empty()) {
+                at.forbidden("cannot be set for an Ephemeral Container");
+            }
         }
         for mount in container.get("volumeMounts").items() {
             for field in ["subPath", "subPathExpr"].into_iter().filter(|field| !mount.get(field).is_empty()) {

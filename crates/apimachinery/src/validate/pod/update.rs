@@ -3,9 +3,11 @@
 use serde_json::json;
 
 use super::super::at::At;
-use super::super::{ip, same};
+use super::super::same;
+use super::MIRROR;
 use super::placement::tolerations;
-use crate::{Object, Value, names};
+use super::security::APP_ARMOR;
+use crate::{Object, Value};
 
 /// What may change in a pod's spec, as the complaint lists it.
 const CHANGEABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
@@ -13,11 +15,12 @@ const CHANGEABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].ima
      (allow it to be set to 1 if it was previously negative)";
 
 pub(in super::super) fn update(pod: &At<'_, '_>, old: &Value) {
+    fixed_annotations(pod, old);
     let (spec, old) = (pod.get("spec"), &old["spec"]);
-    for (list, what) in [("containers", "containers"), ("initContainers", "init containers")] {
+    for list in ["containers", "initContainers"] {
         let containers = spec.get(list);
         if containers.len() != old[list].as_array().map_or(0, Vec::len) {
-            containers.forbidden(format!("pod updates may not add or remove {what}"));
+            containers.forbidden("pod updates may not add or remove containers");
             return;
         }
     }
@@ -39,6 +42,40 @@ pub(in super::super) fn update(pod: &At<'_, '_>, old: &Value) {
     if !changed.is_empty() {
         let list = changed.iter().map(|name| format!("spec.{name}")).collect::<Vec<_>>().join(", ");
         spec.forbidden(format!("pod updates may not change fields other than {CHANGEABLE}\nchanged: {list}"));
+    }
+}
+
+/// Ephemeral containers can be added, but not changed or removed.
+pub(in super::super) fn ephemeral_containers(pod: &At<'_, '_>, old: &Value) {
+    let spec = pod.get("spec");
+    let containers = spec.get("ephemeralContainers");
+    for known in old["spec"]["ephemeralContainers"].as_array().into_iter().flatten() {
+        let what = match containers.items().filter(|one| one.value()["name"] == known["name"]).last() {
+            Some(kept) if kept.value() == known => continue,
+            Some(_) => "changed",
+            None => "removed",
+        };
+        containers.forbidden(format!("existing ephemeral containers {} may not be {what}\n", known["name"]));
+    }
+}
+
+/// Kubelets act on these annotations, and admission checks them only when the pod is created.
+pub(super) fn fixed_annotations(pod: &At<'_, '_>, old: &Value) {
+    let what = |name: &str| match name {
+        MIRROR => Some("mirror pod annotation"),
+        _ => name.starts_with(APP_ARMOR).then_some("AppArmor annotations"),
+    };
+    let metadata = pod.get("metadata");
+    let (annotations, before) = (metadata.get("annotations"), &old["metadata"]["annotations"]);
+    for (name, value) in before.as_object().into_iter().flatten() {
+        if let Some(what) = what(name).filter(|_| annotations.key(name).value() != value) {
+            annotations.key(name).forbidden(format!("may not remove or update {what}"));
+        }
+    }
+    for (name, annotation) in annotations.entries() {
+        if let Some(what) = what(name).filter(|_| before.get(name).is_none()) {
+            annotation.forbidden(format!("may not add {what}"));
+        }
     }
 }
 
@@ -70,8 +107,13 @@ fn changes(spec: &At<'_, '_>, old: &Value) -> Vec<String> {
     }
     let names = expected.keys().chain(old.keys().filter(|name| !expected.contains_key(*name)));
     let none = Value::Null;
-    let differs =
-        |name: &&String| !same(expected.get(*name).unwrap_or(&none), old.get(*name).unwrap_or(&none));
+    let differs = |name: &&String| {
+        let (new, old) = (expected.get(*name).unwrap_or(&none), old.get(*name).unwrap_or(&none));
+        // Upstream tells an empty value of these fields from none.
+        let is_optional =
+            matches!(name.as_str(), "affinity" | "dnsConfig" | "resources" | "runtimeClassName");
+        if is_optional && !(gated && *name == "affinity") { new != old } else { !same(new, old) }
+    };
     names.filter(differs).cloned().collect()
 }
 
@@ -153,56 +195,4 @@ fn kept_tolerations(spec: &At<'_, '_>, old: &Value) {
         at.forbidden("existing toleration can not be modified except its tolerationSeconds");
     }
     tolerations(&at);
-}
-
-/// The status of a pod, as kubelets and schedulers write it.
-pub(in super::super) fn status(pod: &At<'_, '_>, old: &Value) {
-    let status = pod.get("status");
-    for condition in status.get("conditions").items() {
-        let type_ = condition.get("type");
-        if !matches!(type_.text(), "PodScheduled" | "Ready" | "Initialized") {
-            condition.beside("Type", Some(type_.value())).format_even_empty(names::qualified_name);
-        }
-    }
-    let node = status.get("nominatedNodeName");
-    if node.value() != &old["status"]["nominatedNodeName"] {
-        node.format(names::dns1123_subdomain);
-    }
-    let class = status.get("qosClass");
-    if class.exists() && !old["status"]["qosClass"].is_null() {
-        class.keep(&old["status"]["qosClass"]);
-    }
-    for list in ["podIPs", "hostIPs"] {
-        for address in status.get(list).items() {
-            let ip = address.get("ip");
-            ip::address(&ip);
-        }
-    }
-    finished(pod, &old["status"]);
-}
-
-/// A container that ended stays ended, unless its policy, or else that of the pod, starts it again.
-fn finished(pod: &At<'_, '_>, old: &Value) {
-    let (spec, status) = (pod.get("spec"), pod.get("status"));
-    let statuses = status.get("containerStatuses");
-    let starts_again = |name: &Value, exit_code: i64| {
-        let containers = spec.value()["containers"].as_array().map_or(&[][..], Vec::as_slice);
-        let container =
-            containers.iter().find(|container| container["name"] == *name).unwrap_or(&Value::Null);
-        let policy = container["restartPolicy"].as_str().unwrap_or(spec.get("restartPolicy").text());
-        let by_rule = !container["restartPolicyRules"].is_null();
-        by_rule || policy == "Always" || policy == "OnFailure" && exit_code != 0
-    };
-    for (index, before) in old["containerStatuses"].as_array().into_iter().flatten().enumerate() {
-        let ended = &before["state"]["terminated"];
-        if ended.is_null() || starts_again(&before["name"], ended["exitCode"].as_i64().unwrap_or_default()) {
-            continue;
-        }
-        let now = statuses.items().find(|now| now.get("name").value() == &before["name"]);
-        if now.is_some_and(|now| now.value()["state"]["terminated"].is_null())
-            && let Some(at) = statuses.items().nth(index)
-        {
-            at.get("state").forbidden("may not be transitioned to non-terminated state");
-        }
-    }
 }

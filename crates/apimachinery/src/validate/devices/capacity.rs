@@ -1,0 +1,80 @@
+//! The amounts in which claims may share the capacity of a device.
+
+use super::super::at::At;
+use super::set;
+use crate::Value;
+use crate::quantity::Quantity;
+
+const VALID_VALUES_MAX: usize = 10;
+
+pub(super) fn request_policy(capacity: &At<'_, '_>, is_shared: bool) {
+    let policy = capacity.get("requestPolicy");
+    if policy.exists() && !is_shared {
+        return policy.forbidden("allowMultipleAllocations must be true");
+    }
+    let (values, range, default) =
+        (policy.get("validValues"), policy.get("validRange"), policy.get("default"));
+    let whole = capacity.get("value").quantity().unwrap_or_default();
+    match (!values.is_empty(), range.exists(), default.quantity()) {
+        (false, false, _) => {}
+        (true, true, _) => policy.forbidden(
+            r#"exactly one policy can be specified, cannot specify "validValues" and "validRange" at the same time"#,
+        ),
+        (true, false, None) => default.required("required when validValues is defined"),
+        (false, true, None) => default.required("required when validRange is defined"),
+        (true, false, Some(default)) => valid_values(&values, default, whole),
+        (false, true, Some(default)) => valid_range(&range, default, whole),
+    }
+}
+
+fn valid_values(values: &At<'_, '_>, default: Quantity, whole: Quantity) {
+    for (before, value) in values.items().zip(values.items().skip(1)) {
+        if before.quantity() > value.quantity() {
+            value.invalid("values must be sorted in ascending order");
+        }
+    }
+    let key =
+        |value: &Value| Value::from(Quantity::from_value(value).unwrap_or_default().to_units().to_string());
+    set(values, VALID_VALUES_MAX, key, |value| {
+        if value.quantity() > Some(whole) {
+            value.invalid(format!("option is larger than capacity value: {whole}"));
+        }
+    });
+    if values.len() > VALID_VALUES_MAX || values.items().all(|value| value.quantity() != Some(default)) {
+        values.invalid_as(default.to_string(), "default value is not valid according to the requestPolicy");
+    }
+}
+
+fn valid_range(range: &At<'_, '_>, default: Quantity, whole: Quantity) {
+    let refuse = |is_wrong: bool, field: &str, shown: Quantity, why: String| {
+        if is_wrong {
+            range.get(field).invalid_as(shown.to_string(), why);
+        }
+    };
+    let [min, max, step] = ["min", "max", "step"].map(|field| range.get(field).quantity());
+    let Some(min) = min else { return range.get("min").required("required when validRange is defined") };
+    refuse(min > whole, "min", min, format!("min is larger than capacity value: {whole}"));
+    refuse(default < min, "min", default, format!("default is less than min: {min}"));
+    if let Some(max) = max {
+        refuse(min > max, "max", min, format!("min is larger than max: {max}"));
+        refuse(max > whole, "max", max, format!("max is larger than capacity value: {whole}"));
+        refuse(default > max, "max", default, format!("default is more than max: {max}"));
+    }
+    let Some(step) = step else { return };
+    refuse(
+        min + step > whole,
+        "step",
+        step,
+        format!("one step {} is larger than capacity value: {whole}", min + step),
+    );
+    for value in [Some(default), max].into_iter().flatten() {
+        // No value is a multiple of a step of zero.
+        let rest = value.to_units().wrapping_sub(min.to_units()).checked_rem(step.to_units());
+        refuse(
+            rest != Some(0),
+            "step",
+            value,
+            format!("value is not a multiple of a given step ({step}) from ({min})"),
+        );
+    }
+}
