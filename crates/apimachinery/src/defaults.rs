@@ -188,6 +188,7 @@ fn depending(type_name: &str, members: &mut Object) {
         "core.v1.Container" | "core.v1.EphemeralContainer" => container(members),
         "core.v1.Volume" => volume(members),
         "core.v1.Secret" => secret(members),
+        "core.v1.Service" => balancer_modes(members),
         "core.v1.ServiceSpec" => service(members),
         "core.v1.ServicePort" if unset_port(members) => {
             if let Some(port) = members.get("port").cloned() {
@@ -243,6 +244,19 @@ fn depending(type_name: &str, members: &mut Object) {
             members.insert("count".to_owned(), 1.into());
         }
         _ => {}
+    }
+}
+
+/// A load balancer with an address delivers to that address, unless it says otherwise.
+fn balancer_modes(service: &mut Object) {
+    if service.get("spec").is_none_or(|spec| spec["type"] != "LoadBalancer") {
+        return;
+    }
+    let points = service.get_mut("status").and_then(|status| status.pointer_mut("/loadBalancer/ingress"));
+    for point in points.and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut) {
+        if !text(point, "ip").is_empty() {
+            point.entry("ipMode").or_insert_with(|| "VIP".into());
+        }
     }
 }
 

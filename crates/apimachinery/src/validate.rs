@@ -266,7 +266,8 @@ fn content(type_name: &str, at: &At<'_, '_>, old: Option<&Value>) {
         "rbac.v1.Role" => rbac::role(at, true),
         "rbac.v1.RoleBinding" => rbac::binding(at, true),
         "resource.v1.DeviceClass" => devices::class(at),
-        "resource.v1.ResourceClaim" => devices::claim(at),
+        // An update can change nothing that these rules read.
+        "resource.v1.ResourceClaim" if old.is_none() => devices::claim(at),
         "resource.v1.ResourceClaimTemplate" => devices::claim_template(at),
         "resource.v1.ResourceSlice" => devices::slice(at),
         "scheduling.v1.PriorityClass" => scaling::priority_class(at),

@@ -64,7 +64,7 @@ pub(crate) fn prepare_create(stored: &Resource, value: &mut Value, caller: &User
         ("certificates.k8s.io", "CertificateSigningRequest") => {
             signing_request::prepare_create(value, caller)
         }
-        (devices::GROUP, "ResourceSlice") => devices::prepare_slice(value, None),
+        (devices::GROUP, "ResourceSlice") => devices::date_taints(value),
         _ => {}
     }
 }
@@ -120,7 +120,7 @@ pub(crate) fn prepare_update(stored: &Resource, part: Part, new: &mut Value, old
                 ("", "PersistentVolumeClaim") => volume::match_sources(new, Some(old)),
                 ("", "Service") => service::prepare_update(new, old),
                 ("apps", "DaemonSet") => count_template(new, Some(old)),
-                (devices::GROUP, "ResourceSlice") => devices::prepare_slice(new, Some(old)),
+                (devices::GROUP, "ResourceSlice") => devices::date_taints(new),
                 _ if is_definitions(stored) => remember_stored_version(new),
                 _ => {}
             }
@@ -236,7 +236,11 @@ pub(crate) fn returns_deleted_object(stored: &Resource) -> bool {
         "podtemplates",
         "resourcequotas",
     ];
-    stored.group.is_empty() && kinds.contains(&&*stored.plural)
+    match &*stored.group {
+        "" => kinds.contains(&&*stored.plural),
+        "storage.k8s.io" => stored.plural != "csistoragecapacities",
+        group => group == devices::GROUP,
+    }
 }
 
 /// The map under `part`; creates it if it is missing.

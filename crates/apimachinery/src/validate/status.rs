@@ -7,7 +7,6 @@ use super::{
     conditions, devices, jobs, namespaces, nodes, pod, resources, scaling, services, storage, workloads,
 };
 use crate::Value;
-use crate::jsonpath::JsonPath;
 
 pub(super) fn update(type_name: &str, at: &At<'_, '_>, old: &Value) {
     let status = at.get("status");
@@ -38,7 +37,9 @@ pub(super) fn update(type_name: &str, at: &At<'_, '_>, old: &Value) {
         }
         "resource.v1.ResourceClaim" => devices::claim_status(at, old),
         "storage.v1.VolumeAttachment" => storage::attachment_status(&status),
-        name if name.starts_with("apps.") || name == "core.v1.ReplicationController" => workloads::status(at),
+        name if name.starts_with("apps.") || name == "core.v1.ReplicationController" => {
+            workloads::status(at, old)
+        }
         _ => {}
     }
 }
@@ -46,12 +47,8 @@ pub(super) fn update(type_name: &str, at: &At<'_, '_>, old: &Value) {
 fn policy(status: &At<'_, '_>) {
     for warning in status.get("typeChecking").get("expressionWarnings").items() {
         warning.get("warning").need("");
-        let field = warning.get("fieldRef");
-        let path = field.text().trim();
-        if path.is_empty() {
-            field.required("");
-        } else if let Err(why) = JsonPath::parse(&format!(".{}", path.trim_start_matches('.'))) {
-            field.invalid_as(path, format!("invalid JSONPath: {why}"));
+        if warning.get("fieldRef").text().trim().is_empty() {
+            warning.get("fieldRef").required("");
         }
     }
     conditions::standard(&status.get("conditions"));

@@ -271,7 +271,7 @@ pub(super) fn stateful_set_update(set: &At<'_, '_>, old: &Value) {
 }
 
 /// Numbers of pods must not be negative or exceed the number that contains them.
-pub(super) fn status(workload: &At<'_, '_>) {
+pub(super) fn status(workload: &At<'_, '_>, old: &Value) {
     const COUNTS: &[&str] = &[
         "replicas",
         "fullyLabeledReplicas",
@@ -293,6 +293,10 @@ pub(super) fn status(workload: &At<'_, '_>) {
     ];
     let status = workload.get("status");
     status.not_negative_all(COUNTS);
+    let collisions = status.get("collisionCount");
+    if old["status"]["collisionCount"].as_i64().is_some_and(|known| collisions.int() < known) {
+        collisions.invalid_as(collisions.int(), "cannot be decremented");
+    }
     let replicas = status.get("replicas").int();
     if !status.get("currentNumberScheduled").exists() {
         for field in [

@@ -20,31 +20,17 @@ use crate::user::split_service_account;
 pub(crate) const GROUP: &str = "resource.k8s.io";
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 const NODE_OF_TOKEN: &str = "authentication.kubernetes.io/node-name";
-const LIST_VALUES: [&str; 4] = ["bools", "ints", "strings", "versions"];
-const MAPPINGS: &str = "nodeAllocatableResourceMappings";
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Dates new taints, and drops the fields of features that are off unless the old slice has them.
-pub(super) fn prepare_slice(new: &mut Value, old: Option<&Value>) {
-    let known = || old.into_iter().flat_map(|old| items(&old["spec"]["devices"]));
-    let mut attributes = known().filter_map(|device| device["attributes"].as_object()).flatten();
-    let has_lists = attributes.any(|(_, value)| LIST_VALUES.iter().any(|list| value.get(list).is_some()));
-    let has_mappings = known().any(|device| device.get(MAPPINGS).is_some());
-    let devices = new.pointer_mut("/spec/devices").and_then(Value::as_array_mut).into_iter().flatten();
-    for device in devices.filter_map(Value::as_object_mut) {
+/// Tolerations count their seconds from the time at which a taint was added.
+pub(super) fn date_taints(slice: &mut Value) {
+    for device in slice.pointer_mut("/spec/devices").and_then(Value::as_array_mut).into_iter().flatten() {
         let taints = device.get_mut("taints").and_then(Value::as_array_mut).into_iter().flatten();
         for taint in taints.filter(|taint| taint.is_object() && taint["timeAdded"].is_null()) {
             taint["timeAdded"] = time::format_s(now_s()).into();
-        }
-        let attributes = device.get_mut("attributes").and_then(Value::as_object_mut).into_iter().flatten();
-        for value in attributes.filter_map(|(_, value)| value.as_object_mut()).filter(|_| !has_lists) {
-            value.retain(|field, _| !LIST_VALUES.contains(&field.as_str()));
-        }
-        if !has_mappings {
-            device.shift_remove(MAPPINGS);
         }
     }
 }

@@ -69,8 +69,4 @@ pub(super) fn prepare_status(new: &mut Value, old: &Value) {
         (None, Some(first)) if first != "" => drop(status.insert("podIP".to_owned(), first.clone())),
         _ => {}
     }
-    // The feature of this field is off by default, and no part of this server uses it.
-    if before["nodeAllocatableResourceClaimStatuses"].is_null() {
-        status.shift_remove("nodeAllocatableResourceClaimStatuses");
-    }
 }

@@ -159,6 +159,17 @@ async fn the_status_of_a_pod_is_completed_and_validated() {
 }
 
 #[tokio::test]
+async fn a_status_gets_its_defaults() {
+    let server = start().await;
+    let services = "/api/v1/namespaces/default/services";
+    let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
+    create(&server, services, json!({"metadata": {"name": "a"}, "spec": spec})).await;
+    let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
+    let service = server.patch("merge", &format!("{services}/a/status"), &status).await.json();
+    assert_eq!(service["status"]["loadBalancer"]["ingress"][0]["ipMode"], "VIP");
+}
+
+#[tokio::test]
 async fn each_kind_decides_which_metadata_its_status_may_change() {
     let server = start().await;
     let template =

@@ -333,13 +333,15 @@ fn restart_rules(container: &At<'_, '_>) {
     if !policy.exists() && !rules.is_empty() {
         policy.required("must specify restartPolicy when restart rules are used");
     }
-    policy.one_of(RESTART_POLICIES);
+    if policy.exists() {
+        policy.exactly_one_of(RESTART_POLICIES);
+    }
     rules.at_most(20);
     for rule in rules.items() {
-        rule.get("action").one_of(&["Restart", "RestartAllContainers"]);
+        rule.get("action").exactly_one_of(&["Restart", "RestartAllContainers"]);
         let codes = rule.get("exitCodes");
         if codes.need("must be specified") {
-            codes.get("operator").one_of(&["In", "NotIn"]);
+            codes.get("operator").exactly_one_of(&["In", "NotIn"]);
             codes.get("values").at_most(255);
         }
     }

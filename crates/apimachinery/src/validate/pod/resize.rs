@@ -29,9 +29,6 @@ pub(in super::super) fn resize(pod: &At<'_, '_>, old: &Value) {
         spec.forbidden("Pod running on node without support for resize");
     }
     pod_level(&spec, &before["resources"]);
-    if !list(&old["status"]["nodeAllocatableResourceClaimStatuses"]).is_empty() {
-        spec.forbidden("pods with node allocatable resource claims cannot be resized");
-    }
     if !has_same_containers(&spec, before) {
         return;
     }
