@@ -34,7 +34,6 @@ const FEATURES: &[&str] = &[
     "RestartAllContainersOnContainerExits",
     "UserNamespacesHostNetworkSupport",
 ];
-const KUBELET_VERSION: &str = "v1.36.0-simulated";
 /// Duration of a Lease in seconds.
 const LEASE_S: u32 = 40;
 /// Number of nodes whose Leases are renewed together, so that the store writes them with few syncs.
@@ -106,6 +105,10 @@ fn number(world: &World, name: &str) -> Option<u16> {
     (1..=world.settings.simulated_nodes).contains(&number).then_some(number)
 }
 
+fn kubelet_version() -> String {
+    format!("{}-simulated", apimachinery::version::git_version())
+}
+
 pub(crate) fn is_simulated(node: &Value) -> bool {
     text(node, "status.nodeInfo.kubeletVersion").ends_with("-simulated")
 }
@@ -163,7 +166,7 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
             "addresses": [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}],
             "nodeInfo": {"architecture": "amd64", "operatingSystem": "linux", "bootID": "", "machineID": "",
                 "systemUUID": "", "kernelVersion": "", "osImage": "simulated", "kubeProxyVersion": "",
-                "containerRuntimeVersion": "simulated://1", "kubeletVersion": KUBELET_VERSION},
+                "containerRuntimeVersion": "simulated://1", "kubeletVersion": kubelet_version()},
         },
     });
     let nodes = Kind::Node.api(client);
@@ -171,8 +174,8 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
         Err(error) if error.is_already_exists() => nodes.get(&name).await?,
         other => other?,
     };
-    if is_simulated(&known) && text(&known, "status.nodeInfo.kubeletVersion") != KUBELET_VERSION {
-        let upgraded = json!({"status": {"nodeInfo": {"kubeletVersion": KUBELET_VERSION}}});
+    if is_simulated(&known) && text(&known, "status.nodeInfo.kubeletVersion") != kubelet_version() {
+        let upgraded = json!({"status": {"nodeInfo": {"kubeletVersion": kubelet_version()}}});
         nodes.patch_status(&name, &Patch::Merge(upgraded)).await?;
     }
     if !has_failed(&known) {
