@@ -214,12 +214,20 @@ def differences(expected: Json, got: Json, path: str = "") -> Iterator[str]:
             else:
                 yield from differences(expected[name], got[name], f"{path}.{name}")
     elif isinstance(expected, list) and isinstance(got, list):
+        if path.endswith(".managedFields"):
+            expected, got = sorted(expected, key=manager), sorted(got, key=manager)
         if len(expected) != len(got):
             yield f"{path}: {len(got)} items, expected {len(expected)}"
         for index, (left, right) in enumerate(zip(expected, got, strict=False)):
             yield from differences(left, right, f"{path}[{index}]")
     elif expected != got:
         yield f"{path}: {short(got)}, expected {short(expected)}"
+
+
+def manager(entry: Json) -> list[str]:
+    """Both servers order entries by the second of their write, which differs from run to run."""
+    names = ("operation", "manager", "apiVersion", "subresource")
+    return [str(entry.get(name)) for name in names] if isinstance(entry, dict) else []
 
 
 def compare(expected: Json, got: Json) -> Iterator[str]:
