@@ -7,6 +7,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use apimachinery::meta;
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions};
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +53,8 @@ pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Faile
 
 pub(crate) struct Watches {
     watches: Vec<Watch>,
+    /// The highest resource version of a delivered object.
+    newest: u64,
 }
 
 struct Watch {
@@ -68,7 +71,7 @@ impl Watches {
             let informer = Informer::start(client.api(group, version, plural), options, ended.clone());
             Watch { source, informer, synced: matches!(source, Source::Devices(_)) }
         };
-        Watches { watches: SOURCES.map(start).into() }
+        Watches { watches: SOURCES.map(start).into(), newest: 0 }
     }
 
     /// The next event; `None` once a watch has ended. Cancel safe.
@@ -78,6 +81,11 @@ impl Watches {
                 let next = std::pin::pin!(watch.informer.next());
                 if let Poll::Ready(event) = next.poll(context) {
                     watch.synced |= event == Some(InformerEvent::Synced);
+                    if let Some(InformerEvent::Applied { object, .. } | InformerEvent::Deleted { object }) =
+                        &event
+                    {
+                        self.newest = self.newest.max(number(meta::of(object).resource_version()));
+                    }
                     return Poll::Ready(event.map(|event| (watch.source, event)));
                 }
             }
@@ -90,8 +98,14 @@ impl Watches {
         self.watches.iter().all(|watch| watch.synced)
     }
 
-    /// All changes of pods up to this resource version have been delivered or wait in the stream.
+    /// A state that has every delivered change. That of the pods alone can be older than the change of a node or a
+    /// volume that a pod has waited for.
     pub(crate) fn resource_version(&self) -> String {
-        self.watches.last().map(|watch| watch.informer.resource_version()).unwrap_or_default()
+        let of_pods = self.watches.last().map_or(0, |watch| number(&watch.informer.resource_version()));
+        of_pods.max(self.newest).to_string()
     }
+}
+
+fn number(resource_version: &str) -> u64 {
+    resource_version.parse().unwrap_or(0)
 }
