@@ -12,11 +12,10 @@ if [ ! -x "$folder/binnacle" ]; then
   warm=$folder/source/target/debug
   mkdir -p "$warm"
   if [ -d target/debug/.fingerprint ]; then
-    cp -al target/debug/deps target/debug/build "$warm/"
-    cp -a target/debug/.fingerprint "$warm/"
-    # Files that cargo overwrites in place must not be shared with this tree.
-    find "$warm/deps" "$warm/build" -type f \
-      \( -name '*.d' -o -name output -o -name stderr -o -name root-output -o -name invoked.timestamp \) \
+    # Only what the compiler replaces may be shared with this tree: build scripts and cargo overwrite their files in place.
+    cp -al target/debug/deps "$warm/"
+    cp -a target/debug/.fingerprint target/debug/build "$warm/"
+    find "$warm/deps" -name '*.d' \
       -exec sh -c 'for file; do cp -p "$file" "$file.own" && mv "$file.own" "$file"; done' sh {} +
   fi
   # Cargo would join the flags of this tree's .cargo/config.toml with those of the copy, and compile everything again.
