@@ -230,18 +230,24 @@ impl Side {
 
     /// Waits until every stream has confirmed its watches and delivered all events so far.
     pub(super) async fn flush(&mut self) -> Result<()> {
+        // A watch that is created after the put would have another revision, and would never deliver the mark.
+        self.wait_for(|stream, told| told.created >= stream.asked).await;
         let mut kv = self.target.client.kv.clone();
         let put = pb::PutRequest { key: MARK_KEY.as_bytes().to_vec().into(), ..Default::default() };
         // With authentication or an alarm the put is refused, and the comparison waits for the events instead.
         let mark = kv.put(put).await.ok().and_then(|answer| Some(answer.into_inner().header?.revision));
+        self.wait_for(|_, told| mark.is_none_or(|mark| !told.marked || told.mark >= mark)).await;
+        Ok(())
+    }
+
+    /// Waits until every stream has ended or meets the condition.
+    async fn wait_for(&self, condition: impl Fn(&Stream, &StreamLog) -> bool) {
         let begin = Instant::now();
         for (name, stream) in &self.streams {
             loop {
                 {
                     let told = stream.told.lock().unwrap_or_else(PoisonError::into_inner);
-                    let all_created = told.created >= stream.asked;
-                    let all_told = mark.is_none_or(|mark| !told.marked || told.mark >= mark);
-                    if told.end.is_some() || (all_created && all_told) {
+                    if told.end.is_some() || condition(stream, &told) {
                         break;
                     }
                 }
@@ -253,7 +259,6 @@ impl Side {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         }
-        Ok(())
     }
 
     /// All responses of the streams so far.
