@@ -34,7 +34,7 @@ pub struct Leadership {
 pub(crate) struct Contact {
     start: Instant,
     last_ms: AtomicU64,
-    /// Whether it has heard from a leader, or has led, since its start. Before, it names the one of its last vote.
+    /// Whether it has heard from a leader, or has led a quorum, since its start.
     was_made: AtomicBool,
 }
 
@@ -139,12 +139,15 @@ impl Watcher {
                 }
                 Some(_) | None => Duration::ZERO,
             };
+            // A leader resumes its term after a restart, before any other member has answered.
+            if metrics.state.is_leader() && (voters == 1 || metrics.last_quorum_acked.is_some()) {
+                self.contact.was_made.store(true, Ordering::Relaxed);
+            }
             (metrics.current_term, metrics.current_leader, metrics.state, silent)
         };
         let leads = leader == Some(self.member_id) && state.is_leader();
         let is_promoted = leads && leading.is_none_or(|(led, _)| led != term);
         if is_promoted {
-            self.contact.was_made.store(true, Ordering::Relaxed);
             self.state.with_core(|core| self.leases.promote(&core.store));
             *leading = Some((term, Instant::now()));
         } else if !leads && leading.take().is_some() {
