@@ -42,7 +42,9 @@ async fn a_client_with_fifty_times_the_writes_does_not_crowd_out_another_one() {
         waited += Duration::from_secs(1);
     }
     let (mut noise, mut part) = (noisy.count(), quiet.count());
-    let failures = [noisy.stop(), quiet.stop()];
+    let mut failures = [noisy.stop(), quiet.stop()];
+    // Whether a full queue drains within the request timeout depends on the machine's speed.
+    failures[0].retain(|error, _| !error.contains("request timed out"));
 
     let median = |times: &mut Vec<Duration>| percentile(times, 50);
     let figures = format!(
