@@ -35,6 +35,8 @@ const RESERVED: usize = 500;
 const RESERVED_SIZE_BYTES: usize = 64 << 20;
 const FEW_WRITES: usize = 16;
 const FEW_SIZE_BYTES: usize = 1 << 20;
+/// The part of `RESERVED` that is also open to clients below an equal share of the queue.
+const RESERVED_FOR_SHARES: usize = RESERVED / 2;
 
 /// A client's connection, from the request's extensions. As in etcd, the gateway counts as one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,7 +174,12 @@ impl State {
         let queue = self.queues.get(&client);
         let has_few =
             queue.is_none_or(|queue| queue.writes.len() < FEW_WRITES && queue.size_bytes < FEW_SIZE_BYTES);
-        let (extra_writes, extra_bytes) = if has_few { (RESERVED, RESERVED_SIZE_BYTES) } else { (0, 0) };
+        let is_below_share = queue.is_some_and(|queue| queue.writes.len() < WAITING_MAX / self.queues.len());
+        let (extra_writes, extra_bytes) = match (has_few, is_below_share) {
+            (true, _) => (RESERVED, RESERVED_SIZE_BYTES),
+            (false, true) => (RESERVED_FOR_SHARES, 0),
+            (false, false) => (0, 0),
+        };
         if self.waiting_writes >= WAITING_MAX + extra_writes
             || self.size_bytes + size_bytes > WAITING_SIZE_BYTES_MAX + extra_bytes
         {
@@ -317,9 +324,11 @@ mod tests {
         let (fair_queue, taken) = busy().await;
         let full: Vec<_> = (0..WAITING_MAX).map(|_| wait(&fair_queue, 1, 1)).collect();
         assert!(is_refused(&fair_queue, 1, 1));
-        let others: Vec<_> = (0..FEW_WRITES).map(|_| wait(&fair_queue, 2, 1)).collect();
+        let others: Vec<_> = (0..RESERVED_FOR_SHARES).map(|_| wait(&fair_queue, 2, 1)).collect();
         assert!(is_refused(&fair_queue, 2, 1));
-        drop((full, others, taken));
+        let few: Vec<_> = (0..FEW_WRITES).map(|_| wait(&fair_queue, 3, 1)).collect();
+        assert!(is_refused(&fair_queue, 3, 1));
+        drop((full, others, few, taken));
         assert_eq!(fair_queue.state.lock().in_flight, 0);
         assert_eq!(fair_queue.state.lock().in_flight_size_bytes, 0);
     }
