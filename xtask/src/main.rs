@@ -8,6 +8,7 @@ mod dist;
 mod figures;
 mod schema;
 mod soak;
+mod upstream;
 mod zoo;
 
 use std::ffi::OsString;
@@ -35,6 +36,8 @@ enum Chore {
     Schema(schema::Arguments),
     /// Runs fault tests for hours, until the first violation.
     Soak(soak::Arguments),
+    /// Builds Kubernetes' own programs, to compare with, and prints their folder.
+    Upstream(upstream::Arguments),
     /// Plants bugs, one per process. The simulation and the crash suites must find each of them.
     Zoo(zoo::Arguments),
 }
@@ -52,6 +55,7 @@ fn main() -> anyhow::Result<()> {
         Chore::Figures(arguments) => figures::run(&arguments),
         Chore::Schema(arguments) => schema::run(&arguments),
         Chore::Soak(arguments) => soak::run(&arguments),
+        Chore::Upstream(arguments) => upstream::run(&arguments),
         Chore::Zoo(arguments) => zoo::run(&arguments),
     }
 }

@@ -1,0 +1,37 @@
+#!/usr/bin/env python3
+"""Records what the real kube-apiserver answers, and says which of its refusals no request has reached."""
+
+import argparse
+import pathlib
+
+from compare.coverage import report_refusals
+from compare.record import Options, modules, record
+
+HERE = pathlib.Path(__file__).resolve().parent
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    commands = parser.add_subparsers(required=True, dest="command")
+    requests = commands.add_parser("requests", help="send requests to the real server, and store its answers")
+    requests.add_argument("modules", nargs="*", help="of compare/seeds; default: all")
+    requests.add_argument("--out", type=pathlib.Path, help="another folder than recordings")
+    requests.add_argument("--seed", type=int, default=1, help="another number gives other odd values and patches")
+    requests.add_argument("--share", type=float, default=1.0, help="send only this part of the generated requests")
+    requests.add_argument("--only", default="", help="a regular expression for seeds and scripts; needs --out")
+    requests.add_argument("--all", action="store_true", help="also keep requests whose outcome is not new")
+    refusals = commands.add_parser("refusals", help="list the refusals that the last recordings have not reached")
+    refusals.add_argument("only", nargs="?", default="", help="a regular expression for FILE:FUNCTION")
+    options = parser.parse_args()
+    if options.command == "refusals":
+        report_refusals(options.only, HERE / "unreachable")
+        return
+    if options.only and not options.out:
+        parser.error("--only would replace a recording by a part of it; name a folder with --out")
+    out = options.out or HERE / "recordings"
+    for module in options.modules or modules():
+        record(module, Options(out, options.seed, options.share, options.only, options.all))
+
+
+if __name__ == "__main__":
+    main()
