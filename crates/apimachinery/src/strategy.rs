@@ -39,8 +39,20 @@ pub(crate) trait Strategy<'a> {
     /// What may not change.
     fn validate_update(new: At<'a, Self::Object>, old: Self::Object);
 
-    /// Calls `warn` on fields that are valid but probably mistakes.
+    /// Calls `warn` on fields that are valid but probably mistakes; on the object itself for a text without a path.
     fn warnings(_new: At<'a, Self::Object>) {}
+
+    fn create_warnings(new: At<'a, Self::Object>) {
+        Self::warnings(new);
+    }
+
+    /// Called as [`Options::update_warnings`] says.
+    fn update_warnings(new: At<'a, Self::Object>, _old: Self::Object) {
+        Self::warnings(new);
+    }
+
+    /// About what `prepare_create` is going to change. The client gets them also if the object is invalid.
+    fn prepare_warnings(_sent: At<'a, Self::Object>) {}
 
     /// The lists of CEL selectors that the API server must compile.
     fn device_selectors(_new: At<'a, Self::Object>) -> Vec<ListAt<'a, DeviceSelector<'a>>> {
@@ -89,6 +101,8 @@ pub(crate) trait Subresource<'a, P: SubresourceName>: Strategy<'a> {
     }
 
     fn validate(new: At<'a, Self::Object>, old: Self::Object);
+
+    fn part_warnings(_new: At<'a, Self::Object>) {}
 }
 
 /// A kind with `spec.replicas`, `status.replicas` and the subresource `scale`.

@@ -85,19 +85,43 @@ pub fn update_finalizers(resource: &Resource, new: &Value, old: &Value) -> Vec<F
     update_part(resource, Part::Finalize, new, old)
 }
 
-/// Warnings about an object that is valid, such as `spec.hostAliases[1].ip: duplicate ip "a"`.
+/// Warnings about a new object that is valid, such as `spec.hostAliases[1].ip: duplicate ip "a"`.
 pub fn warnings(resource: &Resource, value: &Value) -> Vec<String> {
-    let found = collect_errors(value, |at| resource.rules().warnings(at));
-    found.into_iter().map(|error| format!("{}: {}", error.field, error.detail)).collect()
+    collect_warnings(value, |at| resource.rules().warnings(at, None))
 }
 
-/// The same after an update. Most kinds repeat their warnings only if the spec has changed.
+/// Warnings about what [`crate::rest::prepare_create`] is going to change in a new object.
+pub fn prepare_warnings(resource: &Resource, sent: &Value) -> Vec<String> {
+    collect_warnings(sent, |at| resource.rules().prepare_warnings(at))
+}
+
+/// Warnings about a valid write to a part of an object. Most kinds repeat theirs only if the spec has changed.
+pub fn part_warnings(resource: &Resource, part: Part, new: &Value, old: &Value) -> Vec<String> {
+    let is_wanted = match resource.options().update_warnings {
+        UpdateWarnings::Never => false,
+        UpdateWarnings::OnNewGeneration => meta::of(new).generation() != meta::of(old).generation(),
+        UpdateWarnings::Always => true,
+    };
+    collect_warnings(new, |at| match resource.subresource(part) {
+        Some(subresource) => subresource.warnings(at),
+        None if is_wanted => resource.rules().warnings(at, Some(old)),
+        None => {}
+    })
+}
+
+/// [`part_warnings`] of the main part, for a caller that knows only the generation of the old object.
 pub fn update_warnings(resource: &Resource, value: &Value, old_generation: i64) -> Vec<String> {
-    match resource.options().update_warnings {
-        UpdateWarnings::Never => Vec::new(),
-        UpdateWarnings::OnNewGeneration if meta::of(value).generation() == old_generation => Vec::new(),
-        UpdateWarnings::OnNewGeneration | UpdateWarnings::Always => warnings(resource, value),
-    }
+    let mut old = value.clone();
+    meta::of_mut(&mut old).set_generation(old_generation);
+    part_warnings(resource, Part::Main, value, &old)
+}
+
+fn collect_warnings(object: &Value, rules: impl FnOnce(Cursor<'_>)) -> Vec<String> {
+    let text = |found: FieldError| match found.field.is_empty() {
+        true => found.detail,
+        false => format!("{}: {}", found.field, found.detail),
+    };
+    collect_errors(object, rules).into_iter().map(text).collect()
 }
 
 /// The path and text of each CEL expression that the caller must compile: those within the limits of validation.

@@ -143,6 +143,7 @@ impl Registry {
         let mut value = if custom { value } else { kinds::to_storage(write.resource, value) };
         let config = self.config();
         crate::disabled_fields::drop_disabled(&config.feature_gates, write.stored(), &mut value, None);
+        write.warn(|| validate::prepare_warnings(write.resource, &value));
         rest::prepare_create(write.ruled_by(), &mut value, &write.context());
         let extension = Extension::of(write.stored());
         if let Extension::Devices(kind) = extension {
@@ -156,6 +157,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(write.resource), name, &errors));
         }
+        write.warn(|| validate::warnings(write.resource, &value));
         crate::escalation::check(&self.environment, write, &value, None).await?;
         let attributes = self.attributes(write, Operation::Create, name, None);
         let charge = self.admission.validate(&attributes, &value).await?;

@@ -190,6 +190,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(resource), name, &errors));
         }
+        write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
         write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
         let charge = self.admission.validate(&attributes, &new).await?;
         if custom {

@@ -74,6 +74,13 @@ impl Write<'_> {
         self.caller.is_server
     }
 
+    /// Sends warnings to the client, if there is one.
+    pub(crate) fn warn(&self, warnings: impl FnOnce() -> Vec<String>) {
+        if let Some(notes) = self.notes {
+            warnings().into_iter().for_each(|warning| notes.warn(warning));
+        }
+    }
+
     /// For the steps of strategies.
     pub(crate) fn context(&self) -> Context<'_> {
         let User { name, uid, groups, extra, .. } = self.caller;

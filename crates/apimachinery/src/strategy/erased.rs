@@ -61,7 +61,10 @@ pub(crate) trait AnyStrategy: Send + Sync + RefUnwindSafe {
 
     fn validate_update<'a>(&self, _new: Cursor<'a>, _old: &'a Value) {}
 
-    fn warnings(&self, _new: Cursor<'_>) {}
+    /// `old` is `None` for a new object.
+    fn warnings<'a>(&self, _new: Cursor<'a>, _old: Option<&'a Value>) {}
+
+    fn prepare_warnings(&self, _sent: Cursor<'_>) {}
 
     fn device_selectors<'a>(&self, _new: Cursor<'a>) -> Vec<ListAt<'a, DeviceSelector<'a>>> {
         Vec::new()
@@ -117,8 +120,15 @@ impl<S: for<'a> Strategy<'a> + Send + Sync + RefUnwindSafe> AnyStrategy for S {
         <S as Strategy>::validate_update(new.typed(), View::of(old));
     }
 
-    fn warnings(&self, new: Cursor<'_>) {
-        <S as Strategy>::warnings(new.typed());
+    fn warnings<'a>(&self, new: Cursor<'a>, old: Option<&'a Value>) {
+        match old {
+            None => <S as Strategy>::create_warnings(new.typed()),
+            Some(old) => <S as Strategy>::update_warnings(new.typed(), View::of(old)),
+        }
+    }
+
+    fn prepare_warnings(&self, sent: Cursor<'_>) {
+        <S as Strategy>::prepare_warnings(sent.typed());
     }
 
     fn device_selectors<'a>(&self, new: Cursor<'a>) -> Vec<ListAt<'a, DeviceSelector<'a>>> {
@@ -171,6 +181,8 @@ pub(crate) trait AnySubresource: Send + Sync + RefUnwindSafe {
     }
 
     fn validate<'a>(&self, new: Cursor<'a>, old: &'a Value);
+
+    fn warnings(&self, _new: Cursor<'_>) {}
 }
 
 struct Typed<S, P>(PhantomData<fn(S, P)>);
@@ -190,5 +202,9 @@ impl<S: for<'a> Subresource<'a, P>, P: SubresourceName> AnySubresource for Typed
 
     fn validate<'a>(&self, new: Cursor<'a>, old: &'a Value) {
         <S as Subresource<P>>::validate(new.typed(), View::of(old));
+    }
+
+    fn warnings(&self, new: Cursor<'_>) {
+        <S as Subresource<P>>::part_warnings(new.typed());
     }
 }

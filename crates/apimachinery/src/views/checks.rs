@@ -142,6 +142,13 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// For an optional field, in which `""` is a value.
+    pub(crate) fn one_of_if_set(&self, allowed: &[&str]) {
+        if self.is_set() {
+            self.one_of_even_empty(allowed);
+        }
+    }
+
     pub(crate) fn require_one_of(&self, allowed: &[&str]) {
         if self.require("") {
             self.one_of(allowed);
@@ -156,6 +163,13 @@ impl<'a> Cursor<'a> {
 
     pub(crate) fn format_even_empty(&self, format: Format) {
         self.format_of(self.text(), format);
+    }
+
+    /// For an optional field, in which `""` is a value.
+    pub(crate) fn format_if_set(&self, format: Format) {
+        if self.is_set() {
+            self.format_even_empty(format);
+        }
     }
 
     /// Checks another text, such as a key or a part of the value.

@@ -51,12 +51,9 @@ pub(super) async fn apply(mut call: Call<'_>, part: Part) -> Result<Response<Bod
     let force = options.force;
     let write = Write { applies: true, ..call.write(options) };
     let registry = call.server.registry();
-    let (mut code, mut applied, mut generation) = (StatusCode::OK, None, 0);
+    let (mut code, mut applied) = (StatusCode::OK, None);
     for _ in 0..ATTEMPTS_MAX {
-        let mut edit = |current: &Value| {
-            generation = meta::of(current).generation();
-            merged(&write, Some(current), &config, force)
-        };
+        let mut edit = |current: &Value| merged(&write, Some(current), &config, force);
         match registry.update(&write, &call.name, part, Source::Patch, &mut edit).await? {
             Updated::Object(object) => {
                 applied = Some(object);
@@ -85,7 +82,6 @@ pub(super) async fn apply(mut call: Call<'_>, part: Part) -> Result<Response<Bod
         }
     }
     let object = applied.ok_or_else(|| Status::modified(group_resource(&call.resource), &call.name))?;
-    warnings.extend(validate::update_warnings(&call.resource, object.value(), generation));
     let mut response = render::object(&output, code, &call.resource, &object)?;
     render::warn(&mut response, &warnings);
     Ok(response)

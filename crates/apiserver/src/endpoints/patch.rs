@@ -5,7 +5,7 @@
 
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
-use apimachinery::{Value, json, managed_fields, meta, patch, validate};
+use apimachinery::{Value, json, managed_fields, meta, patch};
 use apirequest::Body;
 use apirequest::options::WriteOptions;
 use http::{Response, StatusCode};
@@ -92,9 +92,7 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
     let mut warnings = Vec::new();
     let validation = options.field_validation;
     let name = call.name.clone();
-    let mut generation = 0;
     let mut edit = |current: &Value| {
-        generation = meta::of(current).generation();
         let type_name = expected.type_name();
         let whole = || {
             let mut value = render::typed(&call.resource, current);
@@ -124,7 +122,6 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
     let Updated::Object(object) = updated else {
         return Err(Status::not_found(group_resource(&call.resource), &call.name));
     };
-    warnings.extend(validate::update_warnings(&call.resource, object.value(), generation));
     let mut response = render::object(&output, StatusCode::OK, &call.resource, &object)?;
     render::warn(&mut response, &warnings);
     Ok(response)

@@ -2,7 +2,7 @@
 
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, Path, Status};
-use apimachinery::{Value, meta, validate};
+use apimachinery::{Value, meta};
 use apirequest::Body;
 use apirequest::negotiate::{self, OutputFormat};
 use apirequest::options::{
@@ -39,12 +39,10 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     call.request.notes().note_name(meta::of(&value).name());
     let write = call.write(options);
     let mut response = if write.options.minimal {
-        warnings.extend(validate::warnings(&call.resource, &value));
         call.server.registry().create(&write, value).await?;
         negotiate::minimal(StatusCode::CREATED)
     } else {
         let object = call.server.registry().create(&write, value).await?;
-        warnings.extend(validate::warnings(&call.resource, object.value()));
         render::object(&output, StatusCode::CREATED, &call.resource, &object)?
     };
     render::warn(&mut response, &warnings);
@@ -68,11 +66,7 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
     body::name(&mut value, &call.name)?;
     let registry = call.server.registry();
     let write = call.write(options);
-    let mut generation = 0;
-    let mut edit = |current: &Value| {
-        generation = meta::of(current).generation();
-        Ok(value.clone())
-    };
+    let mut edit = |_: &Value| Ok(value.clone());
     let updated = registry.update(&write, &call.name, part, Source::Whole, &mut edit).await?;
     let (code, object) = match updated {
         Updated::Object(object) => (StatusCode::OK, object),
@@ -83,7 +77,6 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
             (StatusCode::CREATED, created)
         }
     };
-    warnings.extend(validate::update_warnings(&call.resource, object.value(), generation));
     let mut response = render::object(&output, code, &call.resource, &object)?;
     render::warn(&mut response, &warnings);
     Ok(response)
