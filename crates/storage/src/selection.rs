@@ -25,15 +25,15 @@ impl Selection {
         let unreadable = |error: &dyn std::fmt::Display| Status::bad_request(error.to_string());
         let labels = LabelSelector::parse(labels).map_err(|error| unreadable(&error))?;
         let fields = FieldSelector::parse(fields).map_err(|error| unreadable(&error))?;
-        let has =
-            |resource: &Resource, field: &str| resource.selectable_fields.iter().any(|known| known == field);
+        let (is_custom, selectable) = (resource.custom.is_some(), &resource.selectable_fields);
         for requirement in fields.requirements() {
             let field = requirement.field.as_str();
-            let known = matches!(field, "metadata.name" | "metadata.namespace")
-                || has(resource, field)
-                || resource.custom.is_none() && has(resource.stored(), stored_field(field));
+            let known = field == "metadata.name"
+                || field == "metadata.namespace"
+                    && (resource.namespaced || is_custom || selectable.is_empty())
+                || selectable.iter().any(|known| known == field);
             if !known {
-                let why = match resource.selectable_fields.is_empty() && resource.custom.is_none() {
+                let why = match selectable.is_empty() && !is_custom {
                     true => format!(
                         "\"{field}\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
                     ),
@@ -103,6 +103,7 @@ fn stored_field(field: &str) -> &str {
 fn field_text(record: &Record, field: &str) -> String {
     let path = match field {
         "name" => "metadata.name",
+        "spec.host" => "spec.nodeName",
         "status.successful" => "status.succeeded",
         "source" => "source.component",
         other => other,

@@ -81,6 +81,7 @@ fn component_status_row() -> Resource {
 }
 
 const POD_FIELDS: &[&str] = &[
+    "spec.host",
     "spec.hostNetwork",
     "spec.nodeName",
     "spec.restartPolicy",
@@ -89,6 +90,7 @@ const POD_FIELDS: &[&str] = &[
     "status.nominatedNodeName",
     "status.phase",
     "status.podIP",
+    "status.podIPs",
 ];
 
 const EVENT_FIELDS: &[&str] = &[
@@ -255,7 +257,7 @@ pub(super) fn resources() -> Vec<Resource> {
             .generation()
             .status()
             .scale()
-            .select(&["status.replicas"]).done(),
+            .done(),
         row!(apps::StatefulSetStrategy, "apps.v1" "StatefulSet", "statefulsets", "statefulset")
             .of("apps")
             .short(&["sts"])

@@ -42,7 +42,13 @@ impl FieldSelector {
             let Some((field, equals, value)) = split_term(term) else {
                 return Err(FieldSelectorError::Term { selector: text.to_owned(), term: term.to_owned() });
             };
-            requirements.push(FieldRequirement { field: field.to_owned(), value: unescape(value)?, equals });
+            if !field.is_empty() || !value.is_empty() {
+                requirements.push(FieldRequirement {
+                    field: field.to_owned(),
+                    value: unescape(value)?,
+                    equals,
+                });
+            }
         }
         Ok(FieldSelector { requirements })
     }
