@@ -240,8 +240,11 @@ fn flags(lines: &mut String, property: &Value, required: bool, presence: Presenc
             other => bail!("unknown patch strategy {other}"),
         }
     }
-    if property["x-kubernetes-map-type"] == "atomic" {
-        lines.push_str(" atomic");
+    match property["x-kubernetes-map-type"].as_str() {
+        Some("atomic") => lines.push_str(" atomic"),
+        // For a map, that is the default.
+        Some("granular") if property["additionalProperties"].is_null() => lines.push_str(" granular"),
+        _ => {}
     }
     Ok(())
 }

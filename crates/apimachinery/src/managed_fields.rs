@@ -27,6 +27,13 @@ pub fn unfold(object: &mut Value) {
     }
 }
 
+/// An empty list asks to forget all owners. So does a list of one empty entry, which pruning keeps.
+pub fn keep_reset(object: &mut Value) {
+    if let Some(entries) = place(object).and_then(Value::as_array_mut).filter(|entries| entries.is_empty()) {
+        entries.push(Value::Object(crate::Object::new()));
+    }
+}
+
 /// Removes the text, so that the object can be checked against its schema, which expects a list.
 pub fn take(object: &mut Value) -> Option<Value> {
     place(object).filter(|text| text.is_string())?;
@@ -47,6 +54,22 @@ pub fn is_same(a: &Value, b: &Value) -> bool {
         (Some(a), Some(b)) => a == b || json::is_same(&list(a), &list(b)),
         (a, b) => a == b,
     }
+}
+
+/// The same, whenever and in whichever order the managers have written.
+pub fn have_same_owners(a: &Value, b: &Value) -> bool {
+    let timeless = |object: &Value| {
+        let Some(Value::Array(mut entries)) = of(object).map(list) else { return Vec::new() };
+        entries
+            .iter_mut()
+            .filter_map(Value::as_object_mut)
+            .for_each(|entry| drop(entry.shift_remove("time")));
+        entries.sort_by_cached_key(|entry| {
+            ["manager", "operation", "apiVersion", "subresource"].map(|name| entry[name].to_string())
+        });
+        entries
+    };
+    of(a) == of(b) || timeless(a) == timeless(b)
 }
 
 fn of(object: &Value) -> Option<&Value> {

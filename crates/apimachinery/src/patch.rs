@@ -60,7 +60,7 @@ fn go_text(value: &Value) -> String {
 /// RFC 7386. Refuses a patch that is no object, because it would replace the whole object.
 pub fn merge_patch(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     if !patch.is_object() {
-        return Err(PatchError::BadRequest("a merge patch must be a JSON object".to_owned()));
+        return Err(PatchError::BadRequest("Invalid JSON Patch".to_owned()));
     }
     json_patch::merge(object, patch);
     Ok(())

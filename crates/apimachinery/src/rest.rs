@@ -10,7 +10,7 @@ use serde_json::Map;
 
 use crate::kinds::Resource;
 pub use crate::strategy::{Caller, Context, Options, Part};
-use crate::strategy::{Generation, MetadataField};
+use crate::strategy::{FieldPaths, Generation, MetadataField};
 use crate::{Value, defaults, json, meta};
 
 /// Sets the fields of a new object that belong to the server.
@@ -21,9 +21,9 @@ pub fn prepare_create(resource: &Resource, new: &mut Value, context: &Context<'_
             None => new["status"] = defaults::fresh_status(resource, new),
         }
     }
-    let is_counted =
-        resource.strategy.generation && resource.options().generation != Generation::SpecFromZero;
-    meta::of_mut(new).set_generation(is_counted.into());
+    if resource.strategy.generation && resource.options().generation != Generation::SpecFromZero {
+        meta::of_mut(new).set_generation(1);
+    }
     resource.rules().prepare_create(new, context);
 }
 
@@ -51,6 +51,15 @@ pub fn prepare_update(resource: &Resource, part: Part, new: &mut Value, old: &Va
     let may_change_spec = matches!(part, Part::Main | Part::EphemeralContainers | Part::Resize);
     let is_new = may_change_spec && resource.strategy.generation && is_new_generation(resource, new, old);
     meta::of_mut(new).set_generation(meta::of(old).generation() + i64::from(is_new));
+}
+
+/// The fields that a write to this part does not own, because the server resets them.
+pub fn reset_fields(resource: &Resource, part: Part) -> FieldPaths {
+    match resource.subresource(part) {
+        Some(subresource) => subresource.reset_fields(),
+        None if resource.subresources.status => resource.options().reset_fields,
+        None => &[],
+    }
 }
 
 /// Seconds between a DELETE and the removal of the object.

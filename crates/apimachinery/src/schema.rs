@@ -32,6 +32,8 @@ pub struct Type {
     pub fields: Vec<Field>,
     /// Server-side apply treats a value of this type as one piece
     pub atomic: bool,
+    /// Fields whose parts have owners of their own, although their type is atomic
+    pub granular: Vec<&'static str>,
     message: Message,
     /// Fields that Go writes in every object: structs and numbers that are no pointers. Indexes into `fields`.
     always: Vec<usize>,

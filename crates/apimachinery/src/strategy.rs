@@ -17,6 +17,8 @@ use crate::{Value, meta, names};
 
 pub(crate) type Mut<'a, V> = <V as Writable<'a>>::Mut;
 
+pub(crate) type FieldPaths = &'static [&'static [&'static str]];
+
 /// The rules of a kind. Validation reports errors in upstream's order and words, and never panics.
 pub(crate) trait Strategy<'a> {
     /// The stored form
@@ -92,6 +94,17 @@ pub(crate) trait Strategy<'a> {
 pub(crate) trait Subresource<'a, P: SubresourceName>: Strategy<'a> {
     /// What this subresource cannot change either
     const KEPT_METADATA: &'static [MetadataField] = &[];
+    /// What a write to it does not own. Upstream: `GetResetFields`
+    const RESET_FIELDS: FieldPaths = match (P::PART, Self::KEPT_METADATA) {
+        (Part::Finalize, _) => &[&["status"]],
+        (Part::EphemeralContainers, _) => &[&["status"]],
+        (Part::Approval, _) => &[&["spec"], &["status", "certificate"]],
+        (Part::Resize, _) => &[&["metadata"], &["status"]],
+        (_, []) => &[&["spec"]],
+        (_, [MetadataField::Labels]) => &[&["spec"], &["metadata", "labels"]],
+        (_, [MetadataField::OwnerReferences]) => &[&["spec"], &["metadata", "ownerReferences"]],
+        _ => &[&["spec"], &["metadata"]],
+    };
 
     fn prepare(_new: Mut<'a, Self::Object>, _old: Self::Object, _context: &Context<'_>) {}
 
@@ -176,11 +189,18 @@ pub struct Options {
     pub pod_spec_path: Option<&'static [&'static str]>,
     /// Admission plugins decide by objects of this kind
     pub configures_admission: bool,
+    /// What a write to the object itself does not own, if it has the subresource `status`
+    pub(crate) reset_fields: FieldPaths,
+    /// Finalizers need no domain
+    pub(crate) has_plain_finalizers: bool,
+    /// As stored
     pub size_bytes_max: usize,
     /// A completed DELETE returns the object instead of a Status. Upstream: `ReturnDeletedObject`
     pub returns_deleted_object: bool,
     /// A DELETE without a propagation policy orphans the dependents, as before garbage collection existed
     pub orphans_by_default: bool,
+    /// A DELETE adds no finalizer of the garbage collector
+    pub cannot_own: bool,
     /// A DELETE sets only `deletionTimestamp`: no grace period, no new generation
     pub deletion_sets_only_timestamp: bool,
     /// A DELETE adds this finalizer
@@ -205,9 +225,12 @@ impl Options {
         pod_spec_path: None,
         configures_admission: false,
         // etcd's default `--max-request-bytes`, minus the key and the compare
-        size_bytes_max: 1_500_000,
+        size_bytes_max: 1_570_000,
+        reset_fields: &[&["status"]],
+        has_plain_finalizers: false,
         returns_deleted_object: false,
         orphans_by_default: false,
+        cannot_own: false,
         deletion_sets_only_timestamp: false,
         deletion_finalizer: None,
         expires: false,

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use crate::checks::metadata;
-pub use crate::checks::metadata::common_metadata;
+pub use crate::checks::metadata::{common_metadata, field_manager};
 pub use crate::groups::resource::DeviceId;
 use crate::kinds::Resource;
 use crate::status::FieldError;
@@ -24,9 +24,7 @@ pub fn create(resource: &Resource, value: &Value) -> Vec<FieldError> {
     collect_errors(value, |new| {
         if !resource.strategy.review {
             metadata::create(metadata_of(new), resource.options().name_format, resource.namespaced);
-            if resource.custom.is_none() {
-                metadata::known_finalizers(metadata_of(new));
-            }
+            finalizers(resource, new);
         }
         resource.rules().validate(new, None);
     })
@@ -182,10 +180,14 @@ fn metadata_update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldEr
     let old = PartialObjectMetadata::of(old).metadata();
     let mut errors = collect_errors(new, |at| metadata::update(metadata_of(at), old));
     errors.extend(errors.clone());
-    if resource.custom.is_none() {
-        errors.extend(collect_errors(new, |at| metadata::known_finalizers(metadata_of(at))));
-    }
+    errors.extend(collect_errors(new, |at| finalizers(resource, at)));
     errors
+}
+
+fn finalizers(resource: &Resource, object: Cursor<'_>) {
+    if resource.custom.is_none() && !resource.options().has_plain_finalizers {
+        metadata::known_finalizers(metadata_of(object));
+    }
 }
 
 fn metadata_of(object: Cursor<'_>) -> At<'_, ObjectMeta<'_>> {

@@ -4,14 +4,11 @@
 //! `pkg/apis/meta/internalversion/validation`, `pkg/apis/meta/v1/validation`).
 //! Not here: evaluating selectors (apimachinery), the effect of the options (crates/apiserver, crates/registry).
 
-use apimachinery::Value;
-use apimachinery::status::{FieldError, GroupKind, Path, Status};
+use apimachinery::status::{FieldError, GroupKind, Path, Status, quote};
 use apimachinery::views::{View, metav1};
+use apimachinery::{Value, validate};
 
 use crate::info::{parameters, query_value};
-
-/// Longest `fieldManager`. Source: upstream metav1 validation `FieldManagerMaxLength`.
-const FIELD_MANAGER_LENGTH_MAX: usize = 128;
 
 /// Longest timeout of a watch: a month. Longer ones are shortened, because a server may end a watch at any time.
 const WATCH_S_MAX: u64 = 30 * 86_400;
@@ -115,39 +112,43 @@ impl WriteOptions {
 
     /// `kind` is the kind of the options, for error texts.
     pub fn parse(query: &str, kind: &str) -> Result<WriteOptions, Status> {
+        WriteOptions::checked(query, kind, Vec::new())
+    }
+
+    pub fn of_patch(query: &str, applies: bool) -> Result<WriteOptions, Status> {
+        let error = match applies {
+            true => query_value(query, "fieldManager")
+                .is_none_or(|manager| manager.is_empty())
+                .then(|| FieldError::required(&Path::new("fieldManager"), "is required for apply patch")),
+            false => query_value(query, "force").map(|_| {
+                FieldError::forbidden(&Path::new("force"), "may not be specified for non-apply patch")
+            }),
+        };
+        WriteOptions::checked(query, "PatchOptions", error.into_iter().collect())
+    }
+
+    fn checked(query: &str, kind: &str, mut errors: Vec<FieldError>) -> Result<WriteOptions, Status> {
         let mut options = WriteOptions::default();
-        let mut errors = Vec::new();
+        let (mut dry_runs, mut validation) = (Vec::new(), String::new());
         for (name, value) in parameters(query, LISTS) {
             match name.as_str() {
-                "dryRun" => match dry_run(&value) {
-                    Ok(dry_run) => options.dry_run |= dry_run,
-                    Err(error) => errors.push(*error),
-                },
+                "dryRun" => dry_runs.push(value),
                 "fieldManager" => options.field_manager = value,
                 "force" => options.force = boolean(&value),
-                "fieldValidation" => match value.as_str() {
-                    "" => {}
-                    "Ignore" => options.field_validation = FieldValidation::Ignore,
-                    "Warn" => options.field_validation = FieldValidation::Warn,
-                    "Strict" => options.field_validation = FieldValidation::Strict,
-                    _ => errors.push(FieldError::not_supported(
-                        &Path::new("fieldValidation"),
-                        value,
-                        &["", "Ignore", "Strict", "Warn"],
-                    )),
-                },
+                "fieldValidation" => validation = value,
                 _ => {}
             }
         }
-        let manager = Path::new("fieldManager");
-        if options.field_manager.len() > FIELD_MANAGER_LENGTH_MAX {
-            errors.push(FieldError::too_long(&manager, FIELD_MANAGER_LENGTH_MAX));
-        } else if options.field_manager.chars().any(char::is_control) {
-            errors.push(FieldError::invalid(
-                &manager,
-                options.field_manager.clone(),
-                "should only contain printable characters",
-            ));
+        errors.extend(validate::field_manager(&Path::new("fieldManager"), &options.field_manager));
+        options.dry_run = dry_run(dry_runs, &mut errors);
+        match validation.as_str() {
+            "Ignore" => options.field_validation = FieldValidation::Ignore,
+            "" | "Warn" => {}
+            "Strict" => options.field_validation = FieldValidation::Strict,
+            _ => {
+                let supported = &["", "Ignore", "Strict", "Warn"];
+                errors.push(FieldError::not_supported(&Path::new("fieldValidation"), validation, supported));
+            }
         }
         match errors.is_empty() {
             true => Ok(options),
@@ -273,15 +274,27 @@ impl WatchOptions {
 impl DeleteOptions {
     /// The body and the query have the same options; the body takes precedence.
     pub fn parse(query: &str, body: Option<&Value>) -> Result<DeleteOptions, Status> {
-        let options = match body {
-            Some(body) => DeleteOptions::from_body(View::of(body))?,
+        let (mut options, policy, dry_runs) = match body {
+            Some(body) => DeleteOptions::from_body(View::of(body)),
             None => DeleteOptions::from_query(query)?,
         };
-        if let (Some(_), Some(propagation)) = (options.orphan_dependents, options.propagation) {
-            let why = "orphanDependents and deletionPropagation cannot be both set";
-            let error = FieldError::invalid(&Path::new("propagationPolicy"), format!("{propagation:?}"), why);
-            return Err(invalid_delete(&[error]));
+        let mut errors = Vec::new();
+        if let Some(policy) = policy {
+            let path = Path::new("propagationPolicy");
+            if options.orphan_dependents.is_some() {
+                let why = "orphanDependents and deletionPropagation cannot be both set";
+                errors.push(FieldError::invalid(&path, policy.as_str(), why));
+            }
+            options.propagation = propagation(&policy);
+            if options.propagation.is_none() {
+                errors.push(FieldError::not_supported(
+                    &path,
+                    policy,
+                    &["Foreground", "Background", "Orphan", "nil"],
+                ));
+            }
         }
+        options.dry_run = dry_run(dry_runs, &mut errors);
         let others = [
             ("dryRun", options.dry_run),
             ("propagationPolicy", options.propagation.is_some()),
@@ -300,44 +313,43 @@ impl DeleteOptions {
                 format!("cannot be set together with .{name}"),
             )
         };
-        let errors: Vec<FieldError> = conflicts.map(|(name, _)| error(name)).collect();
+        errors.extend(conflicts.map(|(name, _)| error(name)));
         if errors.is_empty() { Ok(options) } else { Err(invalid_delete(&errors)) }
     }
 
-    fn from_query(query: &str) -> Result<DeleteOptions, Status> {
-        let mut options = DeleteOptions::default();
+    fn from_query(query: &str) -> Result<Unchecked, Status> {
+        let (mut options, mut policy, mut dry_runs) = Unchecked::default();
         for (name, value) in parameters(query, LISTS) {
             match name.as_str() {
-                "gracePeriodSeconds" if !value.is_empty() => {
-                    options.grace_period_s = Some(integer(&value)?);
-                }
+                "gracePeriodSeconds" => options.grace_period_s = Some(integer(&value)?),
                 "orphanDependents" => options.orphan_dependents = Some(boolean(&value)),
                 IGNORE_READ_ERROR => options.ignores_read_error = boolean(&value),
-                "propagationPolicy" if !value.is_empty() => options.propagation = Some(propagation(&value)?),
-                "dryRun" => options.dry_run |= dry_run(&value).map_err(|error| invalid_delete(&[*error]))?,
+                "propagationPolicy" => policy = Some(value),
+                "dryRun" => dry_runs.push(value),
+                "uid" if !value.is_empty() => options.precondition_uid = Some(value),
+                "resourceVersion" if !value.is_empty() => options.precondition_resource_version = Some(value),
                 _ => {}
             }
         }
-        Ok(options)
+        Ok((options, policy, dry_runs))
     }
 
-    fn from_body(body: metav1::DeleteOptions<'_>) -> Result<DeleteOptions, Status> {
-        let policy = body.propagation_policy().filter(|policy| !policy.is_empty());
-        let mut options = DeleteOptions {
+    fn from_body(body: metav1::DeleteOptions<'_>) -> Unchecked {
+        let options = DeleteOptions {
             grace_period_s: body.grace_period_seconds(),
             precondition_uid: body.preconditions().uid().map(str::to_owned),
             precondition_resource_version: body.preconditions().resource_version().map(str::to_owned),
             orphan_dependents: body.orphan_dependents(),
-            propagation: policy.map(propagation).transpose()?,
-            dry_run: false,
             ignores_read_error: body.ignore_store_read_error_with_cluster_breaking_potential() == Some(true),
+            ..DeleteOptions::default()
         };
-        for value in body.dry_run() {
-            options.dry_run |= dry_run(value).map_err(|error| invalid_delete(&[*error]))?;
-        }
-        Ok(options)
+        let dry_runs = body.dry_run().iter().map(str::to_owned).collect();
+        (options, body.propagation_policy().map(str::to_owned), dry_runs)
     }
 }
+
+/// With the texts of `propagationPolicy` and `dryRun`.
+type Unchecked = (DeleteOptions, Option<String>, Vec<String>);
 
 impl Raw {
     fn parse(query: &str) -> Result<Raw, Status> {
@@ -349,7 +361,7 @@ impl Raw {
                 "resourceVersion" => raw.resource_version = value,
                 "resourceVersionMatch" => raw.matching = value,
                 "continue" => raw.continue_token = value,
-                "limit" if !value.is_empty() => raw.limit = integer(&value)?,
+                "limit" => raw.limit = integer(&value)?,
                 "timeoutSeconds" if !value.is_empty() => {
                     raw.timeout_s = u64::try_from(integer(&value)?).ok().filter(|timeout_s| *timeout_s > 0);
                     raw.timeout_s = raw.timeout_s.map(|timeout_s| timeout_s.min(WATCH_S_MAX));
@@ -365,8 +377,19 @@ impl Raw {
 
 /// Parses a resource version: a decimal revision, or "" for `None`.
 pub fn revision(text: &str) -> Result<Option<i64>, Status> {
-    parse_revision(text)
-        .map_err(|error| Status::invalid(GroupKind::new("meta.k8s.io", "ListOptions"), "", &[*error]))
+    parse_revision(text).map_err(|error| Status::unforeseen(error.to_string()))
+}
+
+/// The `resourceVersion` of an object that a client sends; 0 if it has none.
+pub fn object_version(text: &str) -> Result<u64, Status> {
+    if text.is_empty() {
+        return Ok(0);
+    }
+    text.parse().map_err(|_| {
+        let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+        let why = if is_number { "value out of range" } else { "invalid syntax" };
+        Status::unforeseen(format!("strconv.ParseUint: parsing {}: {why}", quote(text)))
+    })
 }
 
 fn parse_revision(text: &str) -> Result<Option<i64>, Box<FieldError>> {
@@ -391,31 +414,25 @@ pub fn invalid_delete(errors: &[FieldError]) -> Status {
     Status::invalid(GroupKind::new("meta.k8s.io", "DeleteOptions"), "", errors)
 }
 
-fn dry_run(value: &str) -> Result<bool, Box<FieldError>> {
-    match value {
-        "All" => Ok(true),
-        _ => Err(Box::new(FieldError::not_supported(&Path::new("dryRun"), vec![value], &["All"]))),
+fn dry_run(values: Vec<String>, errors: &mut Vec<FieldError>) -> bool {
+    let is_asked = !values.is_empty();
+    if values.iter().any(|value| value != "All") {
+        errors.push(FieldError::not_supported(&Path::new("dryRun"), values, &["All"]));
     }
+    is_asked
 }
 
-fn propagation(value: &str) -> Result<Propagation, Status> {
+fn propagation(value: &str) -> Option<Propagation> {
     match value {
-        "Orphan" => Ok(Propagation::Orphan),
-        "Background" => Ok(Propagation::Background),
-        "Foreground" => Ok(Propagation::Foreground),
-        _ => {
-            let supported = &["Foreground", "Background", "Orphan", "nil"];
-            Err(invalid_delete(&[FieldError::not_supported(
-                &Path::new("propagationPolicy"),
-                value,
-                supported,
-            )]))
-        }
+        "Orphan" => Some(Propagation::Orphan),
+        "Background" => Some(Propagation::Background),
+        "Foreground" => Some(Propagation::Foreground),
+        _ => None,
     }
 }
 
 /// As upstream, an empty value means true.
-fn boolean(value: &str) -> bool {
+pub fn boolean(value: &str) -> bool {
     !matches!(value.to_ascii_lowercase().as_str(), "false" | "0")
 }
 

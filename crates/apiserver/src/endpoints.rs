@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::kinds::Resource;
-use apimachinery::status::Status;
+use apimachinery::names;
+use apimachinery::status::{Status, quote};
 use apirequest::Body;
 use apirequest::negotiate::{self, Offer, OutputFormat};
 use apirequest::options::WriteOptions;
@@ -148,7 +149,14 @@ impl<'a> Call<'a> {
         if matches!(verb, "update" | "patch") && self.name.is_empty() {
             return Err(Status::http_method_not_allowed());
         }
-        Ok(())
+        match names::path_segment(&self.name).as_slice() {
+            [] => Ok(()),
+            why => Err(Status::bad_request(format!(
+                "Name parameter invalid: {}: {}",
+                quote(&self.name),
+                why.join(";")
+            ))),
+        }
     }
 
     fn query(&self) -> &str {

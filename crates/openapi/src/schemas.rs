@@ -185,6 +185,11 @@ impl<'a> Schemas<'a> {
         }
         if field.atomic {
             schema["x-kubernetes-map-type"] = json!("atomic");
+        } else if Schema::builtin()
+            .type_(type_name)
+            .is_some_and(|parent| parent.granular.contains(&field.name))
+        {
+            schema["x-kubernetes-map-type"] = json!("granular");
         }
         schema
     }

@@ -36,7 +36,7 @@ impl Registry {
                 Err(_) if !fresh => continue,
                 bound => bound?,
             };
-            check_size(stored, bound.text().len())?;
+            check_size(stored, &bound)?;
             if write.options.dry_run {
                 return Ok(true);
             }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::generic::{ATTEMPTS_MAX, encode};
 use crate::strategy::{Extension, devices};
-use crate::write::SERVER_TIMEOUT;
+use crate::write::{SERVER_TIMEOUT, Stage};
 use crate::{Part, Registry, Write, cluster_policy};
 
 /// Attempts to find a free name for `generateName`. Source: upstream registry/generic
@@ -38,15 +38,14 @@ enum Stored {
 impl Registry {
     /// `value` was checked against the schema, and has the namespace of the request.
     pub async fn create(&self, write: &Write<'_>, mut value: Value) -> Result<Arc<Object>, Status> {
-        if !meta::of(&value).resource_version().is_empty() {
-            return Err(Status::unforeseen("resourceVersion should not be set on objects to be created"));
-        }
         begin(write, &mut value);
-        let generated = meta::of(&value).name().is_empty() && !meta::of(&value).generate_name().is_empty();
         let sent = meta::of(&value);
+        let has_prefix = !sent.generate_name().is_empty();
+        let generated = has_prefix && sent.name().is_empty();
         let asked = if generated { sent.generate_name() } else { sent.name() }.to_owned();
         let attributes = self.attributes(write, Operation::Create, &asked, None);
         self.mutate_new(&attributes, &mut value).await?;
+        identify(write, &mut value);
         // Only these are repeated: with another name or address, or after a change of a definition or a quota.
         let may_repeat = generated
             || write.resource.custom.is_some()
@@ -74,9 +73,7 @@ impl Registry {
             match stored {
                 Stored::Object(object) if write.options.minimal => return Ok(object),
                 Stored::Object(object) => return self.cacher().show(write.resource, &object).await,
-                Stored::Exists if !generated => {
-                    return Err(Status::already_exists(group_resource(write.resource), &last_name));
-                }
+                Stored::Exists if !generated => return Err(self.name_is_taken(write, &last_name, has_prefix)),
                 Stored::Exists => names += 1,
                 Stored::Conflict => {}
             }
@@ -88,6 +85,18 @@ impl Registry {
             true => Err(Status::generate_name_conflict(group_resource(write.resource), &last_name, 1)),
             false => Err(Status::modified(group_resource(write.resource), &last_name)),
         }
+    }
+
+    fn name_is_taken(&self, write: &Write<'_>, name: &str, has_prefix: bool) -> Status {
+        let mut status = match has_prefix {
+            true => Status::generate_name_conflict(group_resource(write.resource), name, 1),
+            false => Status::already_exists(group_resource(write.resource), name),
+        };
+        let existing = self.cacher().cached_last(write.stored(), &write.item(name));
+        if existing.is_some_and(|existing| meta::of(existing.value()).deletion_timestamp().is_some()) {
+            status.message.insert_str(0, "object is being deleted: ");
+        }
+        status
     }
 
     /// Creates objects that the server needs, as many per transaction as the store allows. Returns `false` if one of
@@ -104,10 +113,11 @@ impl Registry {
             let name = meta::of(&value).name().to_owned();
             let attributes = self.attributes(&write, Operation::Create, &name, None);
             self.mutate_new(&attributes, &mut value).await?;
+            identify(&write, &mut value);
             // A new cluster has no quotas.
-            let (value, mut operations, _) = self.prepare_named(&write, value, &name).await?;
+            let (mut value, mut operations, _) = self.prepare_named(&write, value, &name).await?;
             let key = self.storage.key(write.stored(), &write.item(&name));
-            let text = encode(write.stored(), &value)?.text().clone();
+            let text = encode(&write, &mut value)?.text().clone();
             operations.push(ExtraOp::Create { key, value: text });
             if together.len() + operations.len() > OPERATIONS_MAX {
                 batches.push(std::mem::take(&mut together));
@@ -180,13 +190,19 @@ impl Registry {
     async fn create_stored(
         &self,
         write: &Write<'_>,
-        value: Value,
+        mut value: Value,
         name: &str,
         extra: &[ExtraOp],
     ) -> Result<Stored, Status> {
         let stored = write.stored();
         let item = write.item(name);
-        let encoded = encode(stored, &value)?;
+        if !write.options.dry_run {
+            if meta::of(&value).resource_version().parse::<u64>().is_ok_and(|version| version != 0) {
+                return Err(Status::unforeseen("resourceVersion should not be set on objects to be created"));
+            }
+            meta::of_mut(&mut value).remove("resourceVersion");
+        }
+        let encoded = encode(write, &mut value)?;
         if write.options.dry_run {
             let (existing, _) = self.cacher().fetch(stored, &item).await?;
             return Ok(match existing {
@@ -208,20 +224,21 @@ impl Registry {
 
 /// Sets the fields of a new object that do not depend on admission. Fields added by admission have no owner.
 fn begin(write: &Write<'_>, value: &mut Value) {
-    fill_metadata(value, write.applies);
+    let mut meta = meta::of_mut(value);
+    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
+        meta.remove(field);
+    }
     defaults::apply(write.resource, value);
+    if !write.applies {
+        write.drop_repeated_owners(value, Stage::Sent);
+    }
     write.record(&Value::Null, value);
 }
 
-/// Sets metadata that only the server may set.
-fn fill_metadata(value: &mut Value, applies: bool) {
+/// Mutating admission does not see these fields, and cannot choose them.
+fn identify(write: &Write<'_>, value: &mut Value) {
+    write.drop_repeated_owners(value, Stage::Admitted);
     let mut meta = meta::of_mut(value);
-    for field in ["selfLink", "deletionTimestamp", "deletionGracePeriodSeconds"] {
-        meta.remove(field);
-    }
-    if !applies {
-        meta.remove("managedFields");
-    }
     meta.set_uid(&uuid::Uuid::new_v4().to_string());
     meta.set_creation_timestamp(&time::format_s(now_s()));
 }

@@ -200,7 +200,7 @@ fn decide(stored: &Resource, old: &Value, options: &DeleteOptions) -> Next {
     let mut grace_s = 0;
     if stored.strategy.graceful_delete {
         let left_s = meta::of(old).deletion_grace_period_s().unwrap_or(0);
-        match (is_deleting, options.grace_period_s) {
+        match (is_deleting, options.grace_period_s.map(|seconds| if seconds < 0 { 1 } else { seconds })) {
             (false, requested) => {
                 grace_s = rest::grace_period_s(stored, old, requested);
                 mark_deleted(&mut new, now_s().saturating_add(grace_s), grace_s, stored);
@@ -208,10 +208,13 @@ fn decide(stored: &Resource, old: &Value, options: &DeleteOptions) -> Next {
             (true, _) if left_s <= 0 => {}
             // The grace period of an object that is being deleted can only be shortened.
             (true, Some(requested_s)) if requested_s < left_s => {
-                grace_s = if requested_s < 0 { 1 } else { requested_s };
+                grace_s = requested_s;
                 let due_s = meta::of(old).deletion_timestamp().and_then(time::parse_s).unwrap_or_else(now_s);
                 let due_s = due_s.saturating_sub(left_s).saturating_add(grace_s);
-                meta::of_mut(&mut new).set_deletion(&time::format_s(due_s), grace_s);
+                if due_s < now_s() {
+                    grace_s = grace_s.min(1);
+                }
+                meta::of_mut(&mut new).set_deletion(&time::format_s(due_s.max(now_s())), grace_s);
             }
             (true, _) => return Next::Leave,
         }
@@ -244,28 +247,18 @@ fn mark_deleted(value: &mut Value, due_s: i64, grace_s: i64, stored: &Resource) 
 /// The finalizers for the propagation policy, together with the existing ones.
 fn finalizers_after(stored: &Resource, old: &Value, options: &DeleteOptions) -> Vec<String> {
     let view = meta::of(old);
-    let orphan = match (options.orphan_dependents, options.propagation) {
-        (Some(orphan), _) => orphan,
-        (None, Some(policy)) => policy == Propagation::Orphan,
-        (None, None) => view.has_finalizer(ORPHAN) || stored.options().orphans_by_default,
+    let is_of_collector = |name: &&str| [ORPHAN, FOREGROUND].contains(name);
+    let present = view.finalizers().find(is_of_collector);
+    let wanted = match (options.orphan_dependents, options.propagation) {
+        _ if stored.options().cannot_own => None,
+        (Some(true), _) | (None, Some(Propagation::Orphan)) => Some(ORPHAN),
+        (None, Some(Propagation::Foreground)) => Some(FOREGROUND),
+        (Some(false), _) | (None, Some(Propagation::Background)) => None,
+        (None, None) => present.or(stored.options().orphans_by_default.then_some(ORPHAN)),
     };
-    let foreground = match (options.orphan_dependents, options.propagation) {
-        (Some(_), _) => false,
-        (None, Some(policy)) => policy == Propagation::Foreground,
-        (None, None) => view.has_finalizer(FOREGROUND) && !orphan,
-    };
-    let others = view.finalizers().filter(|name| *name != ORPHAN && *name != FOREGROUND);
-    let mut finalizers: Vec<String> = others.map(str::to_owned).collect();
-    finalizers.extend(
-        stored.options().deletion_finalizer.filter(|name| !view.has_finalizer(name)).map(str::to_owned),
-    );
-    if orphan {
-        finalizers.push(ORPHAN.to_owned());
-    }
-    if foreground {
-        finalizers.push(FOREGROUND.to_owned());
-    }
-    finalizers
+    let kept = view.finalizers().filter(|name| present == wanted || !is_of_collector(name));
+    let own = stored.options().deletion_finalizer.filter(|name| !view.has_finalizer(name));
+    kept.chain(own).chain(wanted.filter(|_| present != wanted)).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use admission::{Admission, Attributes, Charge, Environment, Operation};
 use apiconfig::{Config, ConfigError};
 use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
-use apimachinery::{Value, json, managed_fields};
+use apimachinery::{Value, json, managed_fields, meta};
 use apirequest::User;
 use apirequest::blocking::BlockingPool;
 use auth::authz::Authorizer;
 use futures_util::future::BoxFuture;
-use storage::etcd::Storage;
+use storage::etcd::{Storage, stored_size_bytes};
 use storage::feed::Reader;
 use storage::record::Encoded;
 use storage::{Cacher, OpenError, StoreClients, group_resource};
@@ -173,15 +173,18 @@ impl Registry {
     }
 }
 
-/// Encodes a new value for the store, if it is valid.
-pub(crate) fn encode(stored: &Resource, value: &Value) -> Result<Encoded, Status> {
+/// Encodes a new value for the store. As upstream, one that is too large loses its managed fields, unless it is applied.
+pub(crate) fn encode(write: &Write<'_>, value: &mut Value) -> Result<Encoded, Status> {
     let encoded = Encoded::of(value);
-    check_size(stored, encoded.text().len())?;
     encoded.check_depth()?;
-    Ok(encoded)
+    match check_size(write.stored(), &encoded) {
+        Err(_) if !write.applies && meta::of_mut(value).remove("managedFields") => encode(write, value),
+        checked => checked.map(|()| encoded),
+    }
 }
 
-pub(crate) fn check_size(stored: &Resource, size_bytes: usize) -> Result<(), Status> {
+pub(crate) fn check_size(stored: &Resource, encoded: &Encoded) -> Result<(), Status> {
+    let size_bytes = stored_size_bytes(encoded.text());
     let limit = stored.options().size_bytes_max;
     if size_bytes <= limit {
         return Ok(());
@@ -189,7 +192,7 @@ pub(crate) fn check_size(stored: &Resource, size_bytes: usize) -> Result<(), Sta
     Err(Status::request_entity_too_large(format_args!("the object is {size_bytes} bytes, limit is {limit}")))
 }
 
-/// Whether an update changes only the revision.
+/// Whether an update changes only the revision, and the times of field managers.
 pub(crate) fn same_content(a: &Value, b: &Value) -> bool {
     let (Some(a_fields), Some(b_fields)) = (a.as_object(), b.as_object()) else { return a == b };
     // Managed fields are compared last, because they may have to be parsed.
@@ -209,7 +212,7 @@ pub(crate) fn same_content(a: &Value, b: &Value) -> bool {
         && a_fields
             .iter()
             .all(|(name, value)| b_fields.get(name).is_some_and(|other| same_field(name, value, other)))
-        && managed_fields::is_same(a, b)
+        && managed_fields::have_same_owners(a, b)
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use admission::{Charge, Operation};
 use apimachinery::Value;
 use apimachinery::kinds::{Resource, to_storage};
-use apimachinery::status::{FieldError, FieldErrorKind, Status};
+use apimachinery::status::{FieldError, GroupKind, Path, Status};
 use apimachinery::{defaults, meta, rest, validate};
+use apirequest::options;
 use storage::conversion::{self, view};
 use storage::etcd::{ExtraOp, Swapped};
 use storage::object::Object;
@@ -17,6 +18,7 @@ use storage::{group_kind, group_resource};
 
 use crate::generic::{ATTEMPTS_MAX, encode, same_content};
 use crate::strategy::{Extension, devices};
+use crate::write::Stage;
 use crate::{Part, Registry, Source, Write, cluster_policy};
 
 /// Creates the new object from the current one, both in the client's version.
@@ -85,6 +87,40 @@ impl Registry {
         Err(Status::modified(group_resource(write.resource), name))
     }
 
+    /// Prepares the object of a PUT for its creation, or says why the PUT cannot create it.
+    pub fn creatable(
+        &self,
+        write: &Write<'_>,
+        name: &str,
+        part: Part,
+        mut value: Value,
+    ) -> Result<Value, Status> {
+        if part != Part::Main || !write.resource.strategy.create_on_update {
+            return Err(Status::not_found(group_resource(write.resource), name));
+        }
+        self.check_uid(write, name, &value, "")?;
+        options::object_version(meta::of(&value).resource_version())?;
+        meta::of_mut(&mut value).remove("resourceVersion");
+        Ok(value)
+    }
+
+    /// In an object that is sent as a whole, the UID is a precondition.
+    fn check_uid(&self, write: &Write<'_>, name: &str, new: &Value, stored: &str) -> Result<(), Status> {
+        let sent = meta::of(new).uid();
+        if sent.is_empty() || sent == stored {
+            return Ok(());
+        }
+        let key = match write.options.dry_run {
+            true => format!("/{}/{}", write.stored().storage_prefix, write.item(name)),
+            false => self.storage.key(write.stored(), &write.item(name)),
+        };
+        let why = format!(
+            "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: \
+             Precondition failed: UID in precondition: {sent}, UID in object meta: {stored}"
+        );
+        Err(Status::conflict(group_resource(write.resource), name, why))
+    }
+
     /// The inner error contains the state written by another client.
     async fn write_next(
         &self,
@@ -102,9 +138,9 @@ impl Registry {
             Next::Put(value, _) | Next::Remove(value) if write.options.dry_run => {
                 return Ok(Ok(Arc::new(Object::new(value, old.revision(), old.size_bytes()))));
             }
-            Next::Put(value, cost) => {
+            Next::Put(mut value, cost) => {
                 charge = cost;
-                let encoded = encode(stored, &value)?;
+                let encoded = encode(write, &mut value)?;
                 let (text, ttl_s) = (encoded.text().clone(), self.cacher().ttl_s(stored));
                 let announced = self.cacher().kind(stored)?.announce(item, Some(value), &encoded);
                 let swapped =
@@ -156,14 +192,29 @@ impl Registry {
         let before = if custom { shown.clone() } else { view(stored, old) };
         let mut new =
             write.conversions.complete(self.cacher().webhooks(), resource, || edit(shown.value())).await?;
-        let key = self.storage.key(stored, &write.item(name));
-        check_identity(write, name, source, old, &new, &key)?;
-        keep_system_metadata(&mut new, old.value());
+        if source == Source::Whole {
+            self.check_uid(write, name, &new, meta::of(old.value()).uid())?;
+        }
+        check_version(write, name, old, &new)?;
+        if source == Source::Whole {
+            write.drop_repeated_owners(&mut new, Stage::Sent);
+        }
         if part != Part::Status || resource.options().status_has_defaults {
             defaults::apply(resource, &mut new);
         }
+        // A client owns what it has sent, and not what admission or a strategy makes of it. Through `resize` it owns
+        // only what that lets through.
+        let owns_result = part == Part::Resize;
+        if !owns_result {
+            write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
+        }
+        keep_system_metadata(&mut new, old.value(), part);
+        if !write.options.dry_run {
+            meta::of_mut(&mut new).remove("selfLink");
+        }
         let attributes = self.attributes(write, Operation::Update, name, Some(old.value()));
         self.admission.mutate(&attributes, &mut new).await?;
+        write.drop_repeated_owners(&mut new, Stage::Admitted);
         let mut new = if custom { new } else { to_storage(resource, new) };
         let config = self.config();
         crate::disabled_fields::drop_disabled(&config.feature_gates, stored, &mut new, Some(before.value()));
@@ -191,7 +242,9 @@ impl Registry {
             return Err(Status::invalid(group_kind(resource), name, &errors));
         }
         write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
-        write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
+        if owns_result {
+            write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
+        }
         let charge = self.admission.validate(&attributes, &new).await?;
         if custom {
             new = conversion::to_stored(self.cacher().webhooks(), resource, new).await?;
@@ -215,50 +268,34 @@ impl Registry {
     }
 }
 
-/// The new object must have the name, uid and resource version of the old one.
-fn check_identity(
-    write: &Write<'_>,
-    name: &str,
-    source: Source,
-    old: &Object,
-    new: &Value,
-    key: &str,
-) -> Result<(), Status> {
-    let meta = meta::of(new);
-    let resource = group_resource(write.resource);
-    let sent = meta.resource_version();
-    if sent.is_empty() && source == Source::Whole && !write.resource.strategy.unconditional_update {
-        let error = FieldError {
-            kind: FieldErrorKind::Invalid,
-            field: "metadata.resourceVersion".to_owned(),
-            bad_value: None,
-            detail: "0x0: must be specified for an update".to_owned(),
-        };
-        return Err(Status::invalid(group_kind(write.resource), name, &[error]));
+/// The new object must have the resource version of the old one.
+fn check_version(write: &Write<'_>, name: &str, old: &Object, new: &Value) -> Result<(), Status> {
+    let (sent, resource) = (meta::of(new), group_resource(write.resource));
+    match options::object_version(sent.resource_version())? {
+        0 if write.resource.strategy.unconditional_update || write.is_own() => Ok(()),
+        0 => {
+            let metadata = Path::new("metadata");
+            let error =
+                FieldError::invalid(&metadata.child("resourceVersion"), 0, "must be specified for an update");
+            Err(Status::invalid(GroupKind::new(resource.group, resource.resource), name, &[error]))
+        }
+        version if i64::try_from(version) == Ok(old.revision()) => Ok(()),
+        _ => Err(Status::modified(resource, name)),
     }
-    if !sent.is_empty() && sent != "0" && sent != old.revision().to_string() {
-        return Err(Status::modified(resource, name));
-    }
-    let uid = meta::of(old.value()).uid();
-    if !meta.uid().is_empty() && meta.uid() != uid {
-        let why = format!(
-            "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: \
-             Precondition failed: UID in precondition: {}, UID in object meta: {uid}",
-            meta.uid()
-        );
-        return Err(Status::conflict(resource, name, why));
-    }
-    Ok(())
 }
 
-/// Restores metadata that clients may not change.
-fn keep_system_metadata(new: &mut Value, old: &Value) {
-    let old = meta::of(old);
-    let mut meta = meta::of_mut(new);
-    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"]
-    {
-        meta.set(field, old.field(field).cloned());
+/// Restores metadata that clients may not change. Where upstream refuses a change instead, it is left to validation.
+fn keep_system_metadata(new: &mut Value, old: &Value, part: Part) {
+    let (old, mut new) = (meta::of(old), meta::of_mut(new));
+    for field in ["creationTimestamp", "generation", "resourceVersion"] {
+        new.set(field, old.field(field).cloned());
     }
-    meta.remove("selfLink");
-    meta.set("resourceVersion", old.field("resourceVersion").cloned());
+    if part != Part::Main || old.deletion_timestamp().is_some() {
+        new.set("deletionTimestamp", old.field("deletionTimestamp").cloned());
+    }
+    for field in ["uid", "deletionGracePeriodSeconds"] {
+        if new.view().field(field).is_none() {
+            new.set(field, old.field(field).cloned());
+        }
+    }
 }

@@ -2,11 +2,15 @@
 
 mod ownership;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::kinds::Resource;
 use apimachinery::rest::{Caller, Context};
+use apimachinery::views::View;
+use apimachinery::views::metav1::PartialObjectMetadata;
+use apimachinery::{Value, meta};
 use apirequest::options::WriteOptions;
 use apirequest::{User, now_s};
 use storage::conversion::Conversions;
@@ -81,6 +85,33 @@ impl Write<'_> {
         }
     }
 
+    /// Keeps the first of equal owner references, and warns of the others.
+    pub(crate) fn drop_repeated_owners(&self, object: &mut Value, stage: Stage) {
+        let owners = PartialObjectMetadata::of(object).metadata().owner_references();
+        if owners.len() < 2 {
+            return;
+        }
+        let mut seen = HashSet::new();
+        let (kept, repeated): (Vec<_>, Vec<_>) = owners.iter().partition(|owner| {
+            let flags = (owner.controller(), owner.block_owner_deletion());
+            seen.insert((owner.api_version(), owner.kind(), owner.name(), owner.uid(), flags))
+        });
+        if repeated.is_empty() {
+            return;
+        }
+        let when = if stage == Stage::Admitted { " after mutating admission happens" } else { "" };
+        let uids = repeated.iter().map(|owner| owner.uid()).collect::<Vec<_>>().join(", ");
+        self.warn(|| {
+            vec![format!(
+                ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in \
+                 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) \
+                 observed: {uids}"
+            )]
+        });
+        let kept = kept.iter().map(|owner| owner.json().clone()).collect();
+        meta::of_mut(object).set("ownerReferences", Some(kept));
+    }
+
     /// For the steps of strategies.
     pub(crate) fn context(&self) -> Context<'_> {
         let User { name, uid, groups, extra, .. } = self.caller;
@@ -90,6 +121,13 @@ impl Write<'_> {
     pub fn item(&self, name: &str) -> String {
         item(self.namespace, name)
     }
+}
+
+/// Before or after mutating admission.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Sent,
+    Admitted,
 }
 
 /// Source of the new object.

@@ -34,6 +34,7 @@ use crate::record::Encoded;
 pub(crate) use encrypted::Undecrypted;
 pub use errors::{ReadError, WriteError, is_unreadable};
 use errors::{read_error, write_error};
+pub use format::stored_size_bytes;
 pub use unreadable::{CorruptObject, Unreadable, decode};
 
 /// Rows per request when a whole range is read. Upstream's pkg/storage/etcd3 `maxLimit` is 10 000; with smaller pages a

@@ -2,15 +2,12 @@
 
 use apimachinery::kinds::Resource;
 use apimachinery::patch::apply;
+use apimachinery::rest::{self, Part};
 use apimachinery::schema::Schema;
 use apirequest::now_s;
 
 /// The field manager of the server's own writes.
 pub const SERVER_MANAGER: &str = "kube-apiserver";
-
-const STATUS: &[&[&str]] = &[&["status"]];
-const ALL_BUT_STATUS: &[&[&str]] = &[&["spec"], &["metadata"]];
-const ALL_BUT_SPEC: &[&[&str]] = &[&["metadata"], &["status"]];
 
 pub fn of_write<'a>(
     resource: &'a Resource,
@@ -18,11 +15,13 @@ pub fn of_write<'a>(
     subresource: &'a str,
     manager: &'a str,
 ) -> apply::Write<'a> {
-    let ignored = match subresource {
-        "" if resource.subresources.status => STATUS,
-        "status" => ALL_BUT_STATUS,
-        "ephemeralcontainers" | "resize" => ALL_BUT_SPEC,
-        _ => &[],
+    let part = match subresource {
+        "status" => Part::Status,
+        "approval" => Part::Approval,
+        "finalize" => Part::Finalize,
+        "ephemeralcontainers" => Part::EphemeralContainers,
+        "resize" => Part::Resize,
+        _ => Part::Main,
     };
     apply::Write {
         schema: Schema::builtin(),
@@ -32,7 +31,7 @@ pub fn of_write<'a>(
         kind: &resource.kind,
         subresource,
         manager,
-        ignored,
+        ignored: rest::reset_fields(resource, part),
         now_s: now_s(),
     }
 }

@@ -3,18 +3,38 @@
 use serde_json::json;
 
 use super::labels;
-use crate::status::FieldError;
+use crate::status::{FieldError, Path};
 use crate::views::metav1::{
     ObjectMeta, ObjectMetaAt, OwnerReference, OwnerReferenceMut, PartialObjectMetadata,
 };
 use crate::views::{Cursor, ListAt, View, ViewMut, collect_errors};
 use crate::{Object, Value, names};
 
+const MANAGER_BYTES_MAX: usize = 128;
+pub(crate) const SUBRESOURCE_BYTES_MAX: usize = 256;
+
 /// What holds for the metadata of any object, also of one inside of another.
 pub fn common_metadata(metadata: &Object) -> Vec<FieldError> {
     collect_errors(&json!({"metadata": metadata}), |object| {
         common(object.typed::<PartialObjectMetadata>().metadata());
     })
+}
+
+pub fn field_manager(path: &Path<'_>, name: &str) -> Vec<FieldError> {
+    let too_long = (name.len() > MANAGER_BYTES_MAX).then(|| FieldError::too_long(path, MANAGER_BYTES_MAX));
+    too_long
+        .into_iter()
+        .chain(printable(name).into_iter().map(|why| FieldError::invalid(path, name, why)))
+        .collect()
+}
+
+fn printable(name: &str) -> Vec<String> {
+    let characters = name.char_indices().take(MANAGER_BYTES_MAX);
+    let unprintable =
+        characters.filter(|(_, each)| each.is_control() || each.is_whitespace() && *each != ' ');
+    unprintable
+        .map(|(at, each)| format!("invalid character U+{:04X} (at position {at})", u32::from(each)))
+        .collect()
 }
 
 pub(crate) fn create(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>, namespaced: bool) {
@@ -48,6 +68,7 @@ pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {
             .map(|name| format!("{name:?}"))
             .collect();
         added.sort();
+        added.dedup();
         if !added.is_empty() {
             finalizers.forbidden(format!(
                 "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",
@@ -59,6 +80,7 @@ pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {
     if generation.int() < old.generation() {
         generation.invalid_as(generation.int(), "must not be decremented");
     }
+    metadata.generate_name().format(|prefix| names::path_segment(&format!("{prefix}a")));
     metadata.name().require_unchanged(old.name());
     metadata.namespace().require_unchanged(old.namespace());
     metadata.uid().require_unchanged(old.uid());
@@ -73,6 +95,11 @@ fn common(metadata: ObjectMetaAt<'_>) {
     labels::labels(metadata.labels());
     labels::annotations(metadata.annotations());
     owner_references(metadata.owner_references());
+    for entry in metadata.managed_fields() {
+        entry.manager().max_bytes(MANAGER_BYTES_MAX);
+        entry.manager().format(printable);
+        entry.subresource().max_bytes(SUBRESOURCE_BYTES_MAX);
+    }
     let finalizers = metadata.finalizers();
     for name in finalizers.texts() {
         finalizers.format_of(name, names::qualified_name);
@@ -98,18 +125,15 @@ fn owner_references(owners: ListAt<'_, OwnerReference<'_>>) {
     let mut controller: Option<String> = None;
     for owner in owners {
         // Upstream does not say which reference is wrong.
-        let (version, kind) = (owner.api_version().text(), owner.kind().text());
-        for (field, why) in [
-            (owner.api_version(), "version must not be empty"),
-            (owner.kind(), "must not be empty"),
-            (owner.name(), "must not be empty"),
-            (owner.uid(), "must not be empty"),
-        ] {
-            if field.is_empty() {
-                field.reported_in(&owners).invalid_as("", why);
-            }
+        let (api_version, kind) = (owner.api_version().text(), owner.kind().text());
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        if version.is_empty() || version.contains('/') {
+            owner.api_version().reported_in(&owners).invalid_as(api_version, "version must not be empty");
         }
-        if version == "v1" && kind == "Event" {
+        for field in [owner.kind(), owner.name(), owner.uid()].into_iter().filter(|field| field.is_empty()) {
+            field.reported_in(&owners).invalid_as("", "must not be empty");
+        }
+        if (group, version, kind) == ("", "v1", "Event") {
             owners.invalid_as(shown(owner.view()), "/v1, Kind=Event is disallowed from being an owner");
         }
         if owner.controller().is_true() {

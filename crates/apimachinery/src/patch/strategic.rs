@@ -12,8 +12,8 @@ use serde_json::Map;
 
 use super::PatchError;
 use super::apply::path::Scalar;
-use crate::Value;
 use crate::schema::{Field, Kind, Schema, Type};
+use crate::{Value, json};
 use order::{Items, arrange};
 
 const DIRECTIVE: &str = "$patch";
@@ -28,8 +28,10 @@ pub fn strategic(
     object: &mut Value,
     patch: Value,
 ) -> Result<(), PatchError> {
-    let Value::Object(patch) = patch else {
-        return Err(PatchError::BadRequest("invalid JSON document".to_owned()));
+    let patch = match patch {
+        Value::Object(patch) => patch,
+        Value::Null => return Ok(()),
+        other => return Err(bad(&json::cannot_unmarshal(&other, "map[string]interface {}"))),
     };
     let mut result = match object {
         Value::Object(fields) => fields.clone(),

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
-use super::{Context, MetadataField, Options, Part, Strategy, Subresource, SubresourceName};
+use super::{Context, FieldPaths, MetadataField, Options, Part, Strategy, Subresource, SubresourceName};
 use crate::Value;
 use crate::amounts::Amounts;
 use crate::printer::{Column, Now};
@@ -174,6 +174,8 @@ pub(crate) trait AnySubresource: Send + Sync + RefUnwindSafe {
         &[]
     }
 
+    fn reset_fields(&self) -> FieldPaths;
+
     fn prepare<'a>(&self, _new: &'a mut Value, _old: &'a Value, _context: &Context<'_>) {}
 
     fn refusal(&self, _old: &Value) -> Option<&'static str> {
@@ -190,6 +192,10 @@ struct Typed<S, P>(PhantomData<fn(S, P)>);
 impl<S: for<'a> Subresource<'a, P>, P: SubresourceName> AnySubresource for Typed<S, P> {
     fn kept_metadata(&self) -> &'static [MetadataField] {
         <S as Subresource<'static, P>>::KEPT_METADATA
+    }
+
+    fn reset_fields(&self) -> FieldPaths {
+        <S as Subresource<'static, P>>::RESET_FIELDS
     }
 
     fn prepare<'a>(&self, new: &'a mut Value, old: &'a Value, context: &Context<'_>) {

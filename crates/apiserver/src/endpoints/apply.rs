@@ -4,10 +4,10 @@
 
 use apimachinery::patch::apply;
 use apimachinery::rest::scale;
-use apimachinery::status::{FieldError, GroupKind, Path, Status};
-use apimachinery::{Value, managed_fields, meta, validate, yaml};
+use apimachinery::status::{GroupKind, Status};
+use apimachinery::{Value, json, managed_fields, meta, yaml};
 use apirequest::Body;
-use apirequest::options::{FieldValidation, WriteOptions};
+use apirequest::options::{self, FieldValidation, WriteOptions};
 use http::{Response, StatusCode};
 use registry::{Part, Source, Updated, Write};
 use storage::group_resource;
@@ -17,78 +17,71 @@ use super::{Call, body, render, subresource};
 /// Attempts while other clients create and delete the object.
 const ATTEMPTS_MAX: usize = 5;
 
-/// Reads the request: its options, the configuration, and warnings about it.
-async fn read(call: &mut Call<'_>) -> Result<(WriteOptions, Value, Vec<String>), Status> {
-    let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    if options.field_manager.is_empty() {
-        let error = FieldError::required(&Path::new("fieldManager"), "is required for apply patch");
-        return Err(Status::invalid(GroupKind::new("meta.k8s.io", "PatchOptions"), "", &[error]));
-    }
+/// Reads the options and the configuration.
+async fn read(call: &mut Call<'_>) -> Result<(WriteOptions, Value), Status> {
+    let options = WriteOptions::of_patch(call.query(), true)?;
     let bytes = call.request.read_body().await?;
     let (config, duplicates) =
         yaml::decode(&bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
-    let mut warnings = Vec::new();
     match options.field_validation {
         FieldValidation::Strict if !duplicates.is_empty() => {
             let why = format!("error strict decoding YAML: {}", duplicates.join(", "));
             return Err(Status::bad_request(why));
         }
-        FieldValidation::Warn => warnings = duplicates,
+        FieldValidation::Warn => duplicates.into_iter().for_each(|each| call.request.notes().warn(each)),
         FieldValidation::Strict | FieldValidation::Ignore => {}
     }
-    if !config.is_object() {
-        return Err(Status::bad_request("error decoding YAML: the configuration is not an object"));
+    if !config.is_object() && !config.is_null() {
+        let why = json::cannot_unmarshal(&config, "map[string]interface {}");
+        let why = format!("error decoding YAML: error unmarshaling JSON: while decoding JSON: {why}");
+        return Err(Status::bad_request(why));
     }
-    Ok((options, config, warnings))
+    Ok((options, config))
 }
 
 pub(super) async fn apply(mut call: Call<'_>, part: Part) -> Result<Response<Body>, Status> {
     let output = call.output_format(false)?;
-    let (options, config, mut warnings) = read(&mut call).await?;
-    let mut placed = config.clone();
-    body::place(&mut placed, &call.namespace)?;
-    body::name(&mut placed, &call.name)?;
+    let (options, config) = read(&mut call).await?;
     let force = options.force;
     let write = Write { applies: true, ..call.write(options) };
-    let registry = call.server.registry();
-    let (mut code, mut applied) = (StatusCode::OK, None);
+    let (registry, resource) = (call.server.registry(), group_resource(&call.resource));
+    let placed = |current: Option<&Value>| {
+        let mut new = merged(&write, current, &config, force)?;
+        body::place(&mut new, &call.namespace)?;
+        body::check_name(&new, &call.name).map(|()| new)
+    };
     for _ in 0..ATTEMPTS_MAX {
-        let mut edit = |current: &Value| merged(&write, Some(current), &config, force);
+        let mut edit = |current: &Value| placed(Some(current));
         match registry.update(&write, &call.name, part, Source::Patch, &mut edit).await? {
             Updated::Object(object) => {
-                applied = Some(object);
-                break;
+                return render::object(&output, StatusCode::OK, &call.resource, &object);
             }
-            Updated::Missing if part != Part::Main => {
-                return Err(Status::not_found(group_resource(&call.resource), &call.name));
-            }
-            Updated::Missing if !meta::of(&config).resource_version().is_empty() => {
-                return Err(Status::modified(group_resource(&call.resource), &call.name));
-            }
+            Updated::Missing if part != Part::Main => return Err(Status::not_found(resource, &call.name)),
             Updated::Missing => {}
         }
+        let mut new = placed(None)?;
+        let uid = meta::of(&new).uid();
+        if !uid.is_empty() {
+            let why = format!(
+                "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
+            );
+            return Err(Status::conflict(resource, &call.name, why));
+        }
+        options::object_version(meta::of(&new).resource_version())?;
+        meta::of_mut(&mut new).remove("resourceVersion");
         call.authorize_create().await?;
-        let mut new = merged(&write, None, &config, force)?;
-        body::place(&mut new, &call.namespace)?;
-        body::name(&mut new, &call.name)?;
         match registry.create(&write, new).await {
-            Ok(object) => {
-                (code, applied) = (StatusCode::CREATED, Some(object));
-                break;
-            }
+            Ok(object) => return render::object(&output, StatusCode::CREATED, &call.resource, &object),
             // Another client has created it a moment ago.
             Err(status) if status.code == 409 => {}
             Err(status) => return Err(status),
         }
     }
-    let object = applied.ok_or_else(|| Status::modified(group_resource(&call.resource), &call.name))?;
-    let mut response = render::object(&output, code, &call.resource, &object)?;
-    render::warn(&mut response, &warnings);
-    Ok(response)
+    Err(Status::modified(resource, &call.name))
 }
 
 pub(super) async fn apply_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
-    let (options, config, _) = read(&mut call).await?;
+    let (options, config) = read(&mut call).await?;
     let (resource, name, force) = (call.resource.clone(), call.name.clone(), options.force);
     let write = Write { applies: true, ..call.write(options) };
     let mut edit = |current: &Value| {

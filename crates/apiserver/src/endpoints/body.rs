@@ -8,7 +8,7 @@ use apimachinery::kinds::{Resource, find_kind};
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
 use apimachinery::structural::object::ReadError;
-use apimachinery::{Value, json, meta};
+use apimachinery::{Object, Value, json, managed_fields, meta};
 use apirequest::negotiate;
 use apirequest::options::FieldValidation;
 use bytes::Bytes;
@@ -98,7 +98,7 @@ pub(crate) fn read(
     content_type: &str,
     body: &Bytes,
     validation: FieldValidation,
-    warnings: &mut Vec<String>,
+    notes: &audit::Context,
 ) -> Result<Value, Status> {
     expected.check_media_type(content_type)?;
     let (mut value, mut found) =
@@ -106,7 +106,11 @@ pub(crate) fn read(
             400 => unrecognized(expected, &status.message, body),
             _ => status,
         })?;
+    if value.is_null() {
+        value = Value::Object(Object::new());
+    }
     check_type(expected, &value, body)?;
+    managed_fields::keep_reset(&mut value);
     let refuse = |why: &dyn std::fmt::Display| {
         let (kind, version) = (&expected.kind, expected.version());
         Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
@@ -118,7 +122,7 @@ pub(crate) fn read(
             Err(refuse(&format_args!("strict decoding error: {}", found.join(", "))))
         }
         FieldValidation::Warn => {
-            warnings.extend(found);
+            found.into_iter().for_each(|warning| notes.warn(warning));
             Ok(value)
         }
         FieldValidation::Strict | FieldValidation::Ignore => Ok(value),
@@ -132,7 +136,7 @@ pub(crate) fn check_patched(
     known: &Value,
     mut found: Vec<String>,
     validation: FieldValidation,
-    warnings: &mut Vec<String>,
+    notes: &audit::Context,
     again: impl Fn() -> Result<Value, Status>,
 ) -> Result<(), Status> {
     let refuse = |why: String| {
@@ -140,14 +144,22 @@ pub(crate) fn check_patched(
         let error = FieldError::invalid(&Path::new("patch"), patched, why);
         Status::invalid(GroupKind::new("", ""), "", &[error])
     };
+    managed_fields::keep_reset(value);
     found.extend(expected.prune_changed(value, known).map_err(|error| refuse(error.to_string()))?);
+    let sent = meta::of(value);
+    let or_expected = |sent: &str, expected: &str| if sent.is_empty() { expected } else { sent }.to_owned();
+    let (api_version, kind) =
+        (or_expected(sent.api_version(), &expected.api_version), or_expected(sent.kind(), &expected.kind));
+    if api_version != expected.api_version || kind != expected.kind {
+        return Err(refuse(format!("no kind \"{kind}\" is registered for version \"{api_version}\"")));
+    }
+    meta::of_mut(value).set_type(&api_version, &kind);
     match validation {
         FieldValidation::Strict if !found.is_empty() => {
             Err(refuse(format!("strict decoding error: {}", found.join(", "))))
         }
         FieldValidation::Warn => {
-            // The edit may run several times.
-            *warnings = found;
+            found.into_iter().for_each(|warning| notes.warn(warning));
             Ok(())
         }
         FieldValidation::Strict | FieldValidation::Ignore => Ok(()),
@@ -222,12 +234,13 @@ pub(crate) fn place(value: &mut Value, namespace: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The body's name must equal that in the path. A missing one is set.
-pub(crate) fn name(value: &mut Value, name: &str) -> Result<(), Status> {
+/// The body's name must equal that in the path.
+pub(crate) fn check_name(value: &Value, name: &str) -> Result<(), Status> {
     let sent = meta::of(value).name();
     if sent.is_empty() {
-        meta::of_mut(value).set_name(name);
-        return Ok(());
+        return Err(Status::bad_request(format!(
+            "the name of the object ({name} based on URL) was undeterminable: name must be provided"
+        )));
     }
     if sent != name {
         return Err(Status::bad_request(format!(

@@ -16,7 +16,7 @@ use apimachinery::views::metav1::Condition;
 use apimachinery::views::policyv1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetMut};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, time};
-use apirequest::options::{DeleteOptions, FieldValidation, Freshness, WriteOptions};
+use apirequest::options::{DeleteOptions, Freshness, WriteOptions};
 use apirequest::{Body, User, negotiate, now_s};
 use http::{Response, StatusCode};
 use registry::{Part, Registry, Source, Updated, Write, check_preconditions};
@@ -69,9 +69,8 @@ pub(super) async fn evict(mut call: Call<'_>) -> Result<Response<Body>, Status> 
     let mut options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::named("policy/v1", "Eviction", "policy.v1.Eviction").or("policy/v1beta1");
-    let mut ignored = Vec::new();
     let mut eviction =
-        body::read(&expected, &call.content_type(), &bytes, FieldValidation::Ignore, &mut ignored)?;
+        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     let named = meta::of(&eviction).name();
     if !named.is_empty() && named != call.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));

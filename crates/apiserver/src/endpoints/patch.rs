@@ -4,7 +4,7 @@
 //! Not here: how patches are merged (apimachinery).
 
 use apimachinery::schema::Schema;
-use apimachinery::status::{FieldError, GroupKind, Path, Status};
+use apimachinery::status::Status;
 use apimachinery::{Value, json, managed_fields, meta, patch};
 use apirequest::Body;
 use apirequest::options::WriteOptions;
@@ -19,7 +19,6 @@ const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const APPLY_YAML: &str = "application/apply-patch+yaml";
-const APPLY_CBOR: &str = "application/apply-patch+cbor";
 const ACCEPTED: &[&str] = &[JSON_PATCH, MERGE_PATCH, STRATEGIC, APPLY_YAML];
 /// Custom definitions do not say how lists are merged.
 const ACCEPTED_CUSTOM: &[&str] = &[JSON_PATCH, MERGE_PATCH, APPLY_YAML];
@@ -34,18 +33,31 @@ enum Patch {
 impl Patch {
     /// Also returns the duplicate fields of the patch.
     fn read(content_type: &str, bytes: &[u8]) -> Result<(Patch, Vec<String>), Status> {
-        if content_type == APPLY_CBOR {
-            return Err(Status::not_implemented("server-side apply in CBOR"));
-        }
         if !ACCEPTED.contains(&content_type) {
             return Err(Status::refused_early(415, "415: Unsupported Media Type"));
         }
-        let (value, found) = json::decode(bytes)
-            .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))?;
+        let refuse = |why: &dyn std::fmt::Display| match content_type {
+            STRATEGIC => Status::bad_request(why.to_string()),
+            _ => Status::bad_request(format!("error decoding patch: {why}")),
+        };
+        let (mut value, mut found) = json::decode(bytes).map_err(|error| refuse(&error))?;
         let patch = match content_type {
-            JSON_PATCH => Patch::Json(value),
+            JSON_PATCH => {
+                found.extend(unknown_members(&value)?);
+                found.iter_mut().for_each(|text| text.insert_str(0, "json patch "));
+                Patch::Json(value)
+            }
+            _ if !value.is_object() && !value.is_null() => {
+                return Err(refuse(&json::cannot_unmarshal(&value, "map[string]interface {}")));
+            }
             MERGE_PATCH => Patch::Merge(value),
-            _ => Patch::Strategic(value),
+            _ => {
+                // Upstream ignores the type that such a patch names.
+                if let Value::Object(fields) = &mut value {
+                    fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind"));
+                }
+                Patch::Strategic(value)
+            }
         };
         Ok((patch, found))
     }
@@ -72,6 +84,29 @@ impl Patch {
     }
 }
 
+/// The members of a JSON Patch's operations that have no meaning.
+fn unknown_members(operations: &Value) -> Result<Vec<String>, Status> {
+    let mut unknown = Vec::new();
+    for (index, operation) in operations.as_array().into_iter().flatten().enumerate() {
+        for (name, value) in operation.as_object().into_iter().flatten() {
+            match name.as_str() {
+                "value" => {}
+                "op" | "path" | "from" if value.is_string() || value.is_null() => {}
+                "op" | "path" | "from" => {
+                    let why = json::cannot_unmarshal(value, "string")
+                        .replace("Go value", &format!("Go struct field jsonPatchOp.{name}"));
+                    return Err(Status::bad_request(format!("error decoding patch: {why}")));
+                }
+                _ if unknown.len() < json::COMPLAINTS_MAX => {
+                    unknown.push(format!("unknown field \"[{index}].{name}\""))
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(unknown)
+}
+
 pub(super) async fn patch(call: Call<'_>) -> Result<Response<Body>, Status> {
     patch_part(call, Part::Main).await
 }
@@ -85,11 +120,10 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
         return Err(Status::unsupported_media_type(ACCEPTED_CUSTOM));
     }
     let output = call.output_format(false)?;
-    let options = WriteOptions::parse(call.query(), "PatchOptions")?;
+    let options = WriteOptions::of_patch(call.query(), false)?;
     let bytes = call.request.read_body().await?;
     let (patch, found) = Patch::read(&call.content_type(), &bytes)?;
     let expected = Expected::of(&call.resource);
-    let mut warnings = Vec::new();
     let validation = options.field_validation;
     let name = call.name.clone();
     let mut edit = |current: &Value| {
@@ -108,49 +142,25 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
             patch.apply(type_name, &mut value)?;
         }
         let found = found.clone();
-        body::check_patched(&expected, &mut value, current, found, validation, &mut warnings, whole)?;
+        body::check_patched(&expected, &mut value, current, found, validation, call.request.notes(), whole)?;
         managed_fields::put_back(&mut value, fields);
-        keep_type_and_name(&mut value, current, &expected, &name)?;
+        body::place(&mut value, meta::of(current).namespace())?;
+        body::check_name(&value, &name)?;
         Ok(value)
     };
-    if options.force {
-        let error = FieldError::forbidden(&Path::new("force"), "may not be specified for non-apply patch");
-        return Err(Status::invalid(GroupKind::new("meta.k8s.io", "PatchOptions"), "", &[error]));
-    }
     let write = call.write(options);
     let updated = call.server.registry().update(&write, &call.name, part, Source::Patch, &mut edit).await?;
     let Updated::Object(object) = updated else {
         return Err(Status::not_found(group_resource(&call.resource), &call.name));
     };
-    let mut response = render::object(&output, StatusCode::OK, &call.resource, &object)?;
-    render::warn(&mut response, &warnings);
-    Ok(response)
-}
-
-/// A patch must not change the object's type or name.
-fn keep_type_and_name(
-    value: &mut Value,
-    current: &Value,
-    expected: &Expected,
-    name: &str,
-) -> Result<(), Status> {
-    let sent = meta::of(value);
-    if sent.kind() != expected.kind || sent.api_version() != expected.api_version {
-        return Err(Status::bad_request(format!(
-            "the patch changes the type of the object to {} {}",
-            sent.api_version(),
-            sent.kind()
-        )));
-    }
-    body::name(value, name)?;
-    body::place(value, meta::of(current).namespace())
+    render::object(&output, StatusCode::OK, &call.resource, &object)
 }
 
 pub(super) async fn patch_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     if call.content_type() == APPLY_YAML {
         return apply::apply_scale(call).await;
     }
-    let options = WriteOptions::parse(call.query(), "PatchOptions")?;
+    let options = WriteOptions::of_patch(call.query(), false)?;
     let bytes = call.request.read_body().await?;
     let (patch, _) = Patch::read(&call.content_type(), &bytes)?;
     let type_name = subresource::scale_type().type_name();

@@ -11,6 +11,11 @@ use super::{Call, render};
 
 pub(super) async fn get(call: Call<'_>) -> Result<Response<Body>, Status> {
     let output = call.output_format(false)?;
+    if query_value(call.query(), "export").is_some_and(|value| options::boolean(&value)) {
+        return Err(Status::bad_request(
+            "the export parameter, deprecated since v1.14, is no longer supported",
+        ));
+    }
     let revision = query_value(call.query(), "resourceVersion").unwrap_or_default();
     let freshness = match options::revision(&revision)? {
         None => Freshness::Consistent,

@@ -196,11 +196,9 @@ pub(crate) fn write_row(
     let tree = if resource.custom.is_some() { record.decode() } else { record.decode_shown() };
     out.extend_from_slice(b"{\"cells\":");
     write_json(out, &table::cells(resource, &tree, now_s));
-    if output.row_object != RowObject::None {
-        out.extend_from_slice(b",\"object\":");
-    }
+    out.extend_from_slice(b",\"object\":");
     match output.row_object {
-        RowObject::None => {}
+        RowObject::None => out.extend_from_slice(b"null"),
         RowObject::Metadata => write_metadata(out, resource, record.metadata(), version),
         RowObject::Object => {
             out.extend_from_slice(&begin(&resource.kind, &resource.api_version()));

@@ -3,7 +3,7 @@
 use apimachinery::rest::scale;
 use apimachinery::status::{GroupKind, Status, aggregate};
 use apimachinery::{Value, kinds, meta, validate};
-use apirequest::options::{FieldValidation, Freshness, WriteOptions};
+use apirequest::options::{Freshness, WriteOptions};
 use apirequest::{Body, negotiate};
 use http::{Response, StatusCode};
 use proxy::pods::Connect;
@@ -88,9 +88,8 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::named("v1", "Binding", "core.v1.Binding");
-    let mut ignored = Vec::new();
     let mut binding =
-        body::read(&expected, &call.content_type(), &bytes, options.field_validation, &mut ignored)?;
+        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut binding, &call.namespace)?;
     let sent = meta::of(&binding).name().to_owned();
     let (asked, subresource) = (call.resource.clone(), call.subresource.clone());
@@ -132,10 +131,14 @@ async fn get_scale(call: Call<'_>) -> Result<Response<Body>, Status> {
 async fn update_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
     let bytes = call.request.read_body().await?;
-    let mut warnings = Vec::new();
-    let mut sent =
-        body::read(&scale_type(), &call.content_type(), &bytes, FieldValidation::Ignore, &mut warnings)?;
-    body::name(&mut sent, &call.name)?;
+    let mut sent = body::read(
+        &scale_type(),
+        &call.content_type(),
+        &bytes,
+        options.field_validation,
+        call.request.notes(),
+    )?;
+    body::place(&mut sent, &call.namespace)?;
     write_scale(call, options, &mut |_| Ok(sent.clone())).await
 }
 
@@ -153,6 +156,13 @@ pub(super) async fn write_scale(
     let name = call.name.clone();
     let mut edit = |current: &Value| {
         let sent = edit(&scale::of(&resource, current))?;
+        body::check_name(&sent, &name)?;
+        let (sent_uid, uid) = (meta::of(&sent).uid(), meta::of(current).uid());
+        if !sent_uid.is_empty() && sent_uid != uid {
+            let why =
+                format!("Precondition failed: UID in precondition: {sent_uid}, UID in object meta: {uid}");
+            return Err(Status::conflict(group_resource(&resource), &name, why));
+        }
         scale::apply(&resource, current, &sent)
             .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), &name, &errors))
     };

@@ -32,9 +32,8 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::named("authentication.k8s.io/v1", "TokenRequest", TYPE_NAME);
-    let mut warnings = Vec::new();
     let mut sent =
-        body::read(&expected, &call.content_type(), &bytes, options.field_validation, &mut warnings)?;
+        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     call.server.registry().admit_body(&call.write(options), &call.name, &mut sent).await?;
     for (field, sent, wanted, what) in [
         ("name", meta::of(&sent).name(), &call.name, "name"),

@@ -11,10 +11,10 @@ use apirequest::options::{
 use auth::authz::{Attributes, Decision};
 use futures_util::{StreamExt, stream};
 use http::{Response, StatusCode};
-use registry::{Deleted, Part, Source, Updated, Write};
+use registry::{Deleted, Part, Source, Updated};
+use storage::group_resource;
 use storage::record::Record;
 use storage::selection::Selection;
-use storage::{ListMeta, group_resource};
 
 use super::body::{self, Expected};
 use super::{Call, render};
@@ -31,22 +31,17 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     options.minimal = negotiate::prefers_minimal(&call.request.parts().headers)
         && !call.request.notes().records_responses();
     let bytes = call.request.read_body().await?;
-    let mut warnings = Vec::new();
     let expected = Expected::of(&call.resource);
     let mut value =
-        body::read(&expected, &call.content_type(), &bytes, options.field_validation, &mut warnings)?;
+        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut value, &call.namespace)?;
     call.request.notes().note_name(meta::of(&value).name());
     let write = call.write(options);
-    let mut response = if write.options.minimal {
-        call.server.registry().create(&write, value).await?;
-        negotiate::minimal(StatusCode::CREATED)
-    } else {
-        let object = call.server.registry().create(&write, value).await?;
-        render::object(&output, StatusCode::CREATED, &call.resource, &object)?
-    };
-    render::warn(&mut response, &warnings);
-    Ok(response)
+    let object = call.server.registry().create(&write, value).await?;
+    match write.options.minimal {
+        true => Ok(negotiate::minimal(StatusCode::CREATED)),
+        false => render::object(&output, StatusCode::CREATED, &call.resource, &object),
+    }
 }
 
 pub(super) async fn update(call: Call<'_>) -> Result<Response<Body>, Status> {
@@ -58,12 +53,11 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
     let output = call.output_format(false)?;
     let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
     let bytes = call.request.read_body().await?;
-    let mut warnings = Vec::new();
     let expected = Expected::of(&call.resource);
     let mut value =
-        body::read(&expected, &call.content_type(), &bytes, options.field_validation, &mut warnings)?;
+        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut value, &call.namespace)?;
-    body::name(&mut value, &call.name)?;
+    body::check_name(&value, &call.name)?;
     let registry = call.server.registry();
     let write = call.write(options);
     let mut edit = |_: &Value| Ok(value.clone());
@@ -71,32 +65,13 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
     let (code, object) = match updated {
         Updated::Object(object) => (StatusCode::OK, object),
         Updated::Missing => {
-            let value = creatable(&write, &call.name, part, value)?;
+            let value = registry.creatable(&write, &call.name, part, value)?;
             call.authorize_create().await?;
             let created = call.server.registry().create(&write, value).await?;
             (StatusCode::CREATED, created)
         }
     };
-    let mut response = render::object(&output, code, &call.resource, &object)?;
-    render::warn(&mut response, &warnings);
-    Ok(response)
-}
-
-/// The object that a PUT creates if none exists, or why it may not.
-fn creatable(write: &Write<'_>, name: &str, part: Part, mut value: Value) -> Result<Value, Status> {
-    if part != Part::Main || !write.resource.strategy.create_on_update {
-        return Err(Status::not_found(group_resource(write.resource), name));
-    }
-    let sent = meta::of(&value);
-    if !sent.resource_version().is_empty() && sent.resource_version() != "0" {
-        return Err(Status::modified(group_resource(write.resource), name));
-    }
-    if !sent.uid().is_empty() {
-        let why = format!("Precondition failed: UID in precondition: {}, UID in object meta: ", sent.uid());
-        return Err(Status::conflict(group_resource(write.resource), name, why));
-    }
-    meta::of_mut(&mut value).remove("resourceVersion");
-    Ok(value)
+    render::object(&output, code, &call.resource, &object)
 }
 
 pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status> {
@@ -185,12 +160,7 @@ pub(super) async fn delete_collection(mut call: Call<'_>) -> Result<Response<Bod
             }
         }
     }
-    render::list(
-        &output,
-        &call.resource,
-        &ListMeta { revision: list_meta.revision, ..ListMeta::default() },
-        deleted,
-    )
+    render::list(&output, &call.resource, &list_meta, deleted)
 }
 
 fn name_of(record: &Record) -> String {

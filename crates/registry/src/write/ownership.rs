@@ -8,7 +8,6 @@ use apimachinery::meta;
 use apimachinery::patch::apply::{self, Versions};
 use apimachinery::rest::scale;
 use outbound::Webhooks;
-use storage::conversion;
 use storage::ownership::of_write;
 
 use crate::Write;
@@ -33,7 +32,7 @@ impl Write<'_> {
         }
     }
 
-    /// Records in `new` which fields this write changes. `old` is in the client's version, `new` in that of `ruled_by`.
+    /// Records in `new` which fields this write changes. Both objects are in the client's version.
     pub async fn record_update(&self, webhooks: &Webhooks, old: &Value, new: &mut Value) {
         if self.applies {
             return;
@@ -47,23 +46,17 @@ impl Write<'_> {
             meta::of_mut(new).set("managedFields", meta::of(old).field("managedFields").cloned());
             return;
         }
-        let mut shown = (self.resource.custom.is_none() && !self.resource.is_stored_form())
-            .then(|| conversion::from_stored(self.resource, new.clone()));
-        let changed = shown.as_mut().unwrap_or(new);
         let api_version = self.resource.api_version();
         let record = || {
             self.with_versions(|versions| {
-                apply::record_update_across(self.ownership(&api_version), versions, old, changed)
+                apply::record_update_across(self.ownership(&api_version), versions, old, new)
             })
             .map_err(|error| error.to_status())
         };
         if let Err(status) = self.conversions.complete(webhooks, self.resource, record).await {
             // As upstream, the write goes on.
             tracing::warn!(error = %status.message, "failed to convert an object for its field managers");
-            apply::record_update(self.ownership(&api_version), old, changed);
-        }
-        if let Some(shown) = shown {
-            meta::of_mut(new).set("managedFields", meta::of(&shown).field("managedFields").cloned());
+            apply::record_update(self.ownership(&api_version), old, new);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `--storage-media-type`: writes objects of built-in kinds as protobuf, if that is asked for.
+//! Writes an object of a built-in kind as protobuf if `--storage-media-type` asks for that, or if its JSON is too large.
 //!
 //! Not here: reading, which takes both forms (record.rs).
 
@@ -8,20 +8,30 @@ use bytes::Bytes;
 
 use super::Storage;
 
+/// Near etcd's default `--max-request-bytes`. Escapes and base64 make a valid ConfigMap or Secret larger than this.
+const JSON_BYTES_MAX: usize = 1_500_000;
+
 impl Storage {
     pub(crate) fn with_format(self, config: &Config) -> Storage {
         Storage { writes_protobuf: config.stores_protobuf, ..self }
     }
 
-    /// `text` in the stored form. Custom objects, and values that are no objects, have no other form.
     pub(super) fn in_storage_format(&self, text: Bytes) -> Bytes {
-        let encode = || {
-            let (value, _) = json::decode(&text).ok()?;
-            let object = meta::of(&value);
-            kinds::find_kind(object.group(), object.version(), object.kind())
-                .filter(|resource| resource.has_protobuf())?;
-            protobuf::encode_object(&value).ok()
-        };
-        self.writes_protobuf.then(encode).flatten().map_or(text, Bytes::from)
+        let wants_protobuf = self.writes_protobuf || text.len() > JSON_BYTES_MAX;
+        wants_protobuf.then(|| as_protobuf(&text)).flatten().map_or(text, Bytes::from)
     }
+}
+
+/// The size of an object in the store, exact only if it is large.
+pub fn stored_size_bytes(text: &[u8]) -> usize {
+    (text.len() > JSON_BYTES_MAX).then(|| as_protobuf(text)).flatten().map_or(text.len(), |bytes| bytes.len())
+}
+
+/// Custom objects, and values that are no objects, have no such form.
+fn as_protobuf(text: &[u8]) -> Option<Vec<u8>> {
+    let (value, _) = json::decode(text).ok()?;
+    let object = meta::of(&value);
+    kinds::find_kind(object.group(), object.version(), object.kind())
+        .filter(|resource| resource.has_protobuf())?;
+    protobuf::encode_object(&value).ok()
 }

@@ -57,7 +57,8 @@ pub(crate) struct CertificateSigningRequestStrategy;
 impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
     type Object = CertificateSigningRequest<'a>;
 
-    const OPTIONS: Options = Options { name_format: |_| Vec::new(), ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { name_format: |_| Vec::new(), reset_fields: &[&["spec"], &["status"]], ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         AGE,
@@ -141,6 +142,8 @@ impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
 }
 
 impl Subresource<'_, Status> for CertificateSigningRequestStrategy {
+    const RESET_FIELDS: crate::strategy::FieldPaths = &[&["spec"], &["status", "conditions"]];
+
     fn prepare(
         mut request: CertificateSigningRequestMut<'_>,
         old: CertificateSigningRequest<'_>,

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::{Custom, PrinterColumn};
 use crate::printer::{Column, NAME, Now};
-use crate::strategy::Part;
 use crate::strategy::erased::{AnyStrategy, AnySubresource, Strategies};
+use crate::strategy::{FieldPaths, Part};
 use crate::structural::object;
 use crate::views::Cursor;
 use crate::{Value, meta, time};
@@ -46,6 +46,10 @@ impl AnyStrategy for Custom {
 }
 
 impl AnySubresource for Custom {
+    fn reset_fields(&self) -> FieldPaths {
+        &[&["spec"], &["metadata"]]
+    }
+
     fn validate<'a>(&self, new: Cursor<'a>, old: &'a Value) {
         new.report(object::update_status(self.schema(), self.scale.as_ref(), new.json(), old));
     }

@@ -8,11 +8,14 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
+use serde_json::Map;
+
 use super::set::FieldSet;
 use super::stored;
+use crate::checks::metadata::{SUBRESOURCE_BYTES_MAX, field_manager};
 use crate::json::text::{items, members, write_escaped};
-use crate::status::quote;
-use crate::{Value, meta, time};
+use crate::status::{Path, quote};
+use crate::{Value, managed_fields, meta, time};
 
 const UPDATE_MANAGERS_MAX: usize = 10;
 const OLD_MANAGER: &str = "ancient-changes";
@@ -105,6 +108,11 @@ impl Manager {
         }
     }
 
+    fn has_valid_names(&self) -> bool {
+        self.subresource.len() <= SUBRESOURCE_BYTES_MAX
+            && field_manager(&Path::new(""), &self.name).is_empty()
+    }
+
     /// As conflicts name it: `"kubectl" using apps/v1`.
     pub(super) fn describe(&self) -> String {
         let mut text = quote(&self.name);
@@ -163,7 +171,12 @@ impl Managers {
     pub(super) fn of(list: &Value) -> Option<Managers> {
         match list {
             Value::String(text) => Managers::of_text(text),
-            Value::Array(_) => Managers::of_text(&list.to_string()),
+            Value::Array(entries) => {
+                let mut steps =
+                    entries.iter().filter_map(|entry| entry["fieldsV1"].as_object()).flat_map(Map::keys);
+                let is_readable = steps.all(|step| step == "." || step.get(1..2) == Some(":"));
+                Managers::of_text(&list.to_string()).filter(|_| is_readable)
+            }
             _ => Some(Managers::default()),
         }
     }
@@ -189,6 +202,7 @@ impl Managers {
     }
 
     pub(super) fn write(self, object: &mut Value) {
+        let has_bad_name = !self.entries.keys().all(Manager::has_valid_names);
         let is_alone = self.entries.len() < 2;
         let seconds = |owned: &Owned| match &owned.time {
             Some(time) if !is_alone => time::parse_s(time).unwrap_or(0),
@@ -230,6 +244,10 @@ impl Managers {
         let has_entries = text.pop() == Some(',');
         text.push(']');
         meta::of_mut(object).set("managedFields", has_entries.then_some(Value::String(text)));
+        // Validation reads a list, and no text.
+        if has_bad_name {
+            managed_fields::unfold(object);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

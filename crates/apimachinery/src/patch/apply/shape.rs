@@ -63,7 +63,7 @@ impl<'s> View<'s> {
     /// `None` for a member that the schema does not declare.
     pub(super) fn member(self, shape: Shape<'s>, name: &str) -> Option<Shape<'s>> {
         match shape {
-            Shape::Struct(parent) => parent.field(name).map(|field| self.field(field)),
+            Shape::Struct(parent) => parent.field(name).map(|field| self.field(parent, field)),
             Shape::Map(values) => Some(self.kind(values)),
             Shape::Custom(custom) => match name {
                 "metadata" if custom.resource => Some(self.metadata()),
@@ -115,9 +115,12 @@ impl<'s> View<'s> {
         }
     }
 
-    fn field(self, field: &'s Field) -> Shape<'s> {
+    fn field(self, parent: &Type, field: &'s Field) -> Shape<'s> {
         match (&field.kind, field.list_type) {
             _ if field.atomic => Shape::Leaf,
+            (Kind::Ref(name), _) if parent.granular.contains(&field.name) => {
+                self.schema.type_(name).map_or(Shape::Leaf, Shape::Struct)
+            }
             (Kind::Array(_), Some(ListType::Set)) => Shape::Set,
             (Kind::Array(items), Some(ListType::Map)) => Shape::Keyed(items, &field.list_map_keys),
             (kind, _) => self.kind(kind),
