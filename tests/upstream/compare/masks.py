@@ -22,6 +22,9 @@ IN_TEXTS = [
     (re.compile(r"\b10\.0\.0\.(?:1[7-9]|[2-9]\d|\d{3})\b"), "<address>"),
     (re.compile(r'("resourceVersion":")\d+'), r"\1<any>"),
     (re.compile(r"0x[0-9a-f]{8,}"), "<any>"),
+    # The whole object that a patch has made, and the place in upstream's code that refuses it.
+    (re.compile(r'(?<=Invalid value: )"(?:\{\\"|map\[)(?:[^"\\]|\\.)*"'), "<any>"),
+    (re.compile(r' in scheme "[^"]*"'), "<any>"),
     # A difference of two of upstream's internal structs.
     (re.compile(r"\n(?:@@ |  &?[\w.]+\{).*", re.DOTALL), "<any>"),
 ]
@@ -41,6 +44,8 @@ def without_structs(text: str) -> str:
 
 
 def masked_value(value: Json, name: str, extra: Iterable[str]) -> Json:
+    if name == "columnDefinitions" and isinstance(value, list):
+        return [{**column, "description": "<any>"} for column in value]
     if isinstance(value, dict):
         return {key: masked_value(each, key, extra) for key, each in value.items()}
     if isinstance(value, list):
