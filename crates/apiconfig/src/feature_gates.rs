@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn a_named_gate_wins_over_its_stage() {
         let gates = read(&[("AllBeta", false), ("EnvFiles", true)]).0;
-        assert!(gates.is_on("EnvFiles") && !gates.is_on("WatchList") && gates.is_on("ContainerStopSignals"));
+        assert!(gates.is_on("EnvFiles") && !gates.is_on("WatchList") && gates.is_on("DRAPrioritizedList"));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod wire;
 
 use std::fmt;
 
+pub(crate) use field::WHOLE_OBJECT;
 pub use field::{FieldError, FieldErrorKind, Path, aggregate};
 
 use crate::Value;

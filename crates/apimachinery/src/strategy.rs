@@ -205,6 +205,8 @@ pub struct Options {
     pub deletion_sets_only_timestamp: bool,
     /// A DELETE adds this finalizer
     pub deletion_finalizer: Option<&'static str>,
+    /// An object with neither `name` nor `generateName` gets a UUID as its name
+    pub name_is_optional: bool,
     /// Objects are removed after `--event-ttl`
     pub expires: bool,
     /// A watch that selects one `spec.nodeName` is woken only by changes on that node
@@ -233,6 +235,7 @@ impl Options {
         cannot_own: false,
         deletion_sets_only_timestamp: false,
         deletion_finalizer: None,
+        name_is_optional: false,
         expires: false,
         indexed_by_node: false,
         field_annotation: None,

@@ -10,14 +10,11 @@ use crate::checks::metadata;
 pub use crate::checks::metadata::{common_metadata, field_manager};
 pub use crate::groups::resource::DeviceId;
 use crate::kinds::Resource;
-use crate::status::FieldError;
+use crate::status::{FieldError, WHOLE_OBJECT};
 use crate::strategy::{Part, UpdateWarnings};
 use crate::views::metav1::{ObjectMeta, PartialObjectMetadata};
 use crate::views::{At, Cursor, View, collect_errors};
 use crate::{Value, defaults, groups, json, meta};
-
-/// The field that upstream names in an error about the whole object.
-const WHOLE_OBJECT: &str = "[]";
 
 /// Validates an object that is to be created. `resource` is what the request named, `value` the stored form.
 pub fn create(resource: &Resource, value: &Value) -> Vec<FieldError> {

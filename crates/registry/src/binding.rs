@@ -31,7 +31,7 @@ impl Registry {
                 fresh = true;
                 continue;
             };
-            let bound = match text::bind(old.record(), name, binding, now_s()) {
+            let bound = match text::bind(old.record(), &key, name, binding, now_s()) {
                 // The cache may be outdated.
                 Err(_) if !fresh => continue,
                 bound => bound?,

@@ -19,13 +19,15 @@ pub(crate) fn validate(
     old: Option<&Value>,
 ) -> Vec<FieldError> {
     let may_restart_all = config.feature_gates.is_on("RestartAllContainersOnContainerExits");
-    let restricts = !config.allow_privileged || !may_restart_all;
-    let Some(fields) = stored.options().pod_spec_path.filter(|_| restricts) else { return Vec::new() };
+    let Some(fields) = stored.options().pod_spec_path else { return Vec::new() };
     let [spec, old_spec] = [new, old.unwrap_or(&Value::Null)]
         .map(|object| PodSpec::of(fields.iter().fold(object, |value, field| &value[field])));
     let root = fields.join(".");
     let root = Path::new(&root);
-    let mut errors = Vec::new();
+    let mut errors = Vec::from_iter(validate_selinux_policy(config, spec, old_spec, &root));
+    if config.allow_privileged && may_restart_all {
+        return errors;
+    }
     let mut adds_host_process = false;
     for ((list, containers), (_, stored)) in containers(spec).into_iter().zip(containers(old_spec)) {
         let list_path = root.child(list);
@@ -54,6 +56,24 @@ pub(crate) fn validate(
         errors.push(FieldError::forbidden(&root, "hostProcess containers are disallowed by cluster policy"));
     }
     errors
+}
+
+/// `MountOption` needs the gate SELinuxMount, or a stored object that has the field.
+fn validate_selinux_policy(
+    config: &Config,
+    spec: PodSpec<'_>,
+    old: PodSpec<'_>,
+    root: &Path<'_>,
+) -> Option<FieldError> {
+    let policy = spec.security_context().se_linux_change_policy()?;
+    let known = old.security_context().se_linux_change_policy();
+    let allowed: &[&str] = match known.is_some() || config.feature_gates.is_on("SELinuxMount") {
+        true => &["MountOption", "Recursive"],
+        false => &["Recursive"],
+    };
+    let context = root.child("securityContext");
+    (!allowed.contains(&policy) && known != Some(policy))
+        .then(|| FieldError::not_supported(&context.child("seLinuxChangePolicy"), policy, allowed))
 }
 
 /// The rules without the gate RestartAllContainersOnContainerExits.

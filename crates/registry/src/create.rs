@@ -228,6 +228,10 @@ fn begin(write: &Write<'_>, value: &mut Value) {
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
         meta.remove(field);
     }
+    let is_nameless = meta.view().name().is_empty() && meta.view().generate_name().is_empty();
+    if is_nameless && write.stored().options().name_is_optional {
+        meta.set_name(&uuid::Uuid::new_v4().to_string());
+    }
     defaults::apply(write.resource, value);
     if !write.applies {
         write.drop_repeated_owners(value, Stage::Sent);

@@ -129,11 +129,13 @@ fn is_gated(path: &str, value: &Value) -> bool {
 pub(crate) fn drop_disabled(gates: &FeatureGates, stored: &Resource, new: &mut Value, old: Option<&Value>) {
     for (gate, root, paths) in GATED {
         let Some(root) = root.in_type(stored).filter(|_| !gates.is_on(gate)) else { continue };
-        let uses = |object: &Value| {
+        let uses = |object: &Value, counts: fn(&str, &Value) -> bool| {
             let start = root.iter().fold(object, |value, field| &value[field]);
-            paths.iter().any(|path| contains(start, path, &|value| is_gated(path, value)))
+            paths.iter().any(|path| contains(start, path, &|value| counts(path, value)))
         };
-        if !uses(new) || old.is_some_and(uses) {
+        // As upstream, any reference of a stored claim counts as a use.
+        let was_used = |old| uses(old, |path, value| path == DATA_SOURCE || is_gated(path, value));
+        if !uses(new, is_gated) || old.is_some_and(was_used) {
             continue;
         }
         let Some(start) = root.iter().try_fold(&mut *new, |value, field| value.get_mut(field)) else {

@@ -3,31 +3,18 @@
 use crate::{Object, Value};
 
 /// Name in Go, name in JSON, and the text for a missing value.
-type Fields = &'static [(&'static str, &'static str, Zero)];
+pub(crate) type Fields = &'static [(&'static str, &'static str, Zero)];
 
 #[derive(Clone, Copy)]
 pub(crate) enum Zero {
     Null,
     Text,
     Number,
+    /// A struct or a list of structs; null if it is missing
+    Of(Fields),
 }
 
-use Zero::{Null, Number, Text};
-
-pub(crate) const SECURITY_CONTEXT: Fields = &[
-    ("Capabilities", "capabilities", Null),
-    ("Privileged", "privileged", Null),
-    ("SELinuxOptions", "seLinuxOptions", Null),
-    ("WindowsOptions", "windowsOptions", Null),
-    ("RunAsUser", "runAsUser", Null),
-    ("RunAsGroup", "runAsGroup", Null),
-    ("RunAsNonRoot", "runAsNonRoot", Null),
-    ("ReadOnlyRootFilesystem", "readOnlyRootFilesystem", Null),
-    ("AllowPrivilegeEscalation", "allowPrivilegeEscalation", Null),
-    ("ProcMount", "procMount", Null),
-    ("SeccompProfile", "seccompProfile", Null),
-    ("AppArmorProfile", "appArmorProfile", Null),
-];
+use Zero::{Null, Number, Of, Text};
 
 pub(crate) const DISRUPTION_BUDGET: Fields = &[
     ("MinAvailable", "minAvailable", Null),
@@ -49,21 +36,20 @@ pub(crate) const SERVICE_PORT: Fields = &[
     ("NodePort", "", Number),
 ];
 
-pub(crate) const TAINT: Fields = &[
-    ("Key", "key", Text),
-    ("Value", "value", Text),
-    ("Effect", "effect", Text),
-    ("TimeAdded", "timeAdded", Null),
-];
-
+/// `value` is a struct, a list of structs, or null.
 pub(crate) fn shown(value: &Value, fields: Fields) -> Value {
-    let members = fields.iter().map(|(go, name, zero)| {
-        let zero = match zero {
-            Null => Value::Null,
-            Text => Value::from(""),
-            Number => Value::from(0),
+    let member = |(go, name, zero): &(&str, &str, Zero)| {
+        let member = match (&value[name], zero) {
+            (inner, Of(fields)) => shown(inner, fields),
+            (Value::Null, Text) => Value::from(""),
+            (Value::Null, Number) => Value::from(0),
+            (member, _) => member.clone(),
         };
-        ((*go).to_owned(), value.get(name).cloned().unwrap_or(zero))
-    });
-    Value::Object(members.collect::<Object>())
+        ((*go).to_owned(), member)
+    };
+    match value {
+        Value::Null => Value::Null,
+        Value::Array(items) => items.iter().map(|item| shown(item, fields)).collect(),
+        _ => Value::Object(fields.iter().map(member).collect::<Object>()),
+    }
 }

@@ -156,3 +156,27 @@ pub(crate) fn one_of_each_family(given: &[IpAddr]) -> bool {
     let of_v4 = given.iter().filter(|address| address.is_ipv4()).count();
     of_v4 <= 1 && given.len() - of_v4 <= 1
 }
+
+/// Warns of an IPv6 address that is valid but not in its shortest notation.
+pub(crate) fn warn_of_address(at: &Cursor<'_>) {
+    if let Some(address @ IpAddr::V6(_)) = of(at.text()).filter(|address| address.to_string() != at.text()) {
+        at.warn(format!(
+            "IPv6 address {:?} should be in RFC 5952 canonical format (\"{address}\")",
+            at.text()
+        ));
+    }
+}
+
+/// The same for a range.
+pub(crate) fn warn_of_range(at: &Cursor<'_>) {
+    let Some((Range { first: first @ IpAddr::V6(_), bits }, ..)) = Range::parse(at.text()) else { return };
+    let (given, canonical) = (at.text(), format!("{first}/{bits}"));
+    if canonical != given {
+        at.warn(format!("IPv6 CIDR value {given:?} should be in RFC 5952 canonical format ({canonical:?})"));
+    }
+}
+
+/// The first address of a range, even if the API would refuse its notation.
+pub(crate) fn first_of_range(text: &str) -> Option<IpAddr> {
+    Range::parse(text).map(|(range, ..)| range.first)
+}

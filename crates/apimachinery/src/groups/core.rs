@@ -5,6 +5,7 @@ mod component_status;
 mod config_map;
 mod endpoints;
 pub(crate) mod event;
+mod json_annotation;
 mod limit_range;
 mod namespace;
 mod node;
@@ -18,6 +19,7 @@ pub(crate) mod resources;
 mod secret;
 pub mod service;
 mod service_account;
+pub(super) mod shown;
 pub(super) mod volume;
 
 pub(crate) use binding::BindingStrategy;

@@ -9,6 +9,9 @@ use std::fmt;
 use super::{Cause, quote};
 use crate::Value;
 
+/// The field that upstream names in an error about the whole object.
+pub(crate) const WHOLE_OBJECT: &str = "[]";
+
 /// An error about a field. `Display` is `field: body`, as in the message of an `Invalid` status.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{field}: {}", self.body())]

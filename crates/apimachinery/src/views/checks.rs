@@ -122,6 +122,10 @@ impl<'a> Cursor<'a> {
         self.add(|path| FieldError::too_long(path, size_bytes_max));
     }
 
+    pub(crate) fn internal(&self, why: String) {
+        self.add(|path| FieldError::internal(path, why));
+    }
+
     /// Refuses an empty value. Returns whether there is a value.
     pub(crate) fn require(&self, detail: &str) -> bool {
         if self.is_empty() {

@@ -92,6 +92,11 @@ impl<'a> Cursor<'a> {
         self.below(Step::Member(name), &NULL)
     }
 
+    /// An unset value with the empty path, for errors and warnings that name no field.
+    pub(crate) fn root(&self) -> Cursor<'a> {
+        Cursor { value: &NULL, step: Step::Root, ..*self }
+    }
+
     /// The members of a struct, for rules about all of them.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&'a str, Cursor<'a>)> + use<'a> {
         let (owner, members) = (*self, self.value.as_object().into_iter().flatten());
@@ -194,7 +199,7 @@ impl<'a, V: FieldView<'a>> At<'a, V> {
 
     pub(crate) fn require_unchanged(self, old: V) {
         if self.differs_from(old) {
-            self.0.invalid("field is immutable");
+            self.0.invalid_as(self.view().shown(), "field is immutable");
         }
     }
 }
@@ -257,6 +262,9 @@ pub(crate) trait FieldView<'a>: Copy {
 
     /// Semantic equality.
     fn equals(self, other: Self) -> bool;
+
+    /// For errors: an unset scalar that is no pointer shows as its zero value.
+    fn shown(self) -> Value;
 }
 
 impl<'a, V: View<'a>> FieldView<'a> for V {
@@ -266,6 +274,10 @@ impl<'a, V: View<'a>> FieldView<'a> for V {
 
     fn equals(self, other: V) -> bool {
         self.is_same(other)
+    }
+
+    fn shown(self) -> Value {
+        self.json().clone()
     }
 }
 
@@ -279,6 +291,10 @@ macro_rules! scalar_views {
             fn equals(self, other: Self) -> bool {
                 self == other
             }
+
+            fn shown(self) -> Value {
+                self.into()
+            }
         }
 
         impl<'a> FieldView<'a> for Option<$scalar> {
@@ -288,6 +304,10 @@ macro_rules! scalar_views {
 
             fn equals(self, other: Self) -> bool {
                 self == other
+            }
+
+            fn shown(self) -> Value {
+                self.into()
             }
         }
     )*};

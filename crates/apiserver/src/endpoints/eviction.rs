@@ -10,13 +10,15 @@ use std::sync::Arc;
 use apimachinery::kinds::custom::has_condition;
 use apimachinery::kinds::{self, Resource};
 use apimachinery::selector::LabelSelector;
-use apimachinery::status::{Cause, GroupResource, Status};
+use apimachinery::status::{Cause, FieldError, GroupKind, GroupResource, Path, Status};
 use apimachinery::views::corev1::{Pod, PodCondition, PodConditionMut, PodMut};
 use apimachinery::views::metav1::Condition;
-use apimachinery::views::policyv1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetMut};
+use apimachinery::views::policyv1::{
+    Eviction, PodDisruptionBudget, PodDisruptionBudgetMut, PodDisruptionBudgetStatus,
+};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, time};
-use apirequest::options::{DeleteOptions, Freshness, WriteOptions};
+use apirequest::options::{DeleteOptions, Freshness, IGNORE_READ_ERROR, WriteOptions};
 use apirequest::{Body, User, negotiate, now_s};
 use http::{Response, StatusCode};
 use registry::{Part, Registry, Source, Updated, Write, check_preconditions};
@@ -27,7 +29,8 @@ use storage::object::Object;
 use super::Call;
 use super::body::{self, Expected};
 
-const BUDGETS: GroupResource<'static> = GroupResource::new("policy", "poddisruptionbudgets");
+/// Upstream's errors name the resource in the singular.
+const BUDGETS: GroupResource<'static> = GroupResource::new("policy", "poddisruptionbudget");
 /// Source: upstream eviction.go, for a budget that its controller has not processed yet.
 const RETRY_AFTER_S: u32 = 10;
 /// Limit of pods that are recorded as disrupted in a budget. Source: upstream eviction.go `MaxDisruptedPodSize`.
@@ -71,9 +74,16 @@ pub(super) async fn evict(mut call: Call<'_>) -> Result<Response<Body>, Status> 
     let expected = Expected::named("policy/v1", "Eviction", "policy.v1.Eviction").or("policy/v1beta1");
     let mut eviction =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
-    let named = meta::of(&eviction).name();
-    if !named.is_empty() && named != call.name {
+    if meta::of(&eviction).name() != call.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
+    }
+    if Eviction::of(&eviction).delete_options().ignore_store_read_error_with_cluster_breaking_potential()
+        == Some(true)
+    {
+        let (options, why) =
+            (Path::new("deleteOptions"), "can not be set for pod eviction, try after removing the option");
+        let error = FieldError::invalid(&options.child(IGNORE_READ_ERROR), true, why);
+        return Err(Status::invalid(GroupKind::new("policy", "Eviction"), &call.name, &[error]));
     }
     let delete = DeleteOptions::parse("", Some(Eviction::of(&eviction).delete_options().json()))?;
     options.dry_run |= delete.dry_run;
@@ -190,7 +200,7 @@ async fn check_budget(writes: &ServerWrites<'_>, pod: &Value) -> Result<Permissi
         [] => return Ok(Permission::Unconditional),
         [budget] => budget,
         _ => {
-            return Err(Status::internal(
+            return Err(Status::unforeseen(
                 "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
             ));
         }
@@ -239,6 +249,20 @@ fn being_processed(budget: &str) -> Status {
     refuse(why).retry_after_s(RETRY_AFTER_S)
 }
 
+fn why_exhausted(status: PodDisruptionBudgetStatus<'_>) -> String {
+    const NOT_NOW: &str = "does not allow evicting pods currently";
+    let (desired, current) = (status.desired_healthy(), status.current_healthy());
+    let condition = status.conditions().iter().find(|condition| condition.type_() == "DisruptionAllowed");
+    match condition.filter(|condition| condition.status() == "False" && !condition.message().is_empty()) {
+        Some(failed) if failed.reason() == "SyncFailed" => {
+            format!("{NOT_NOW} because it failed sync: {}", failed.message())
+        }
+        _ if current <= desired => format!("needs {desired} healthy pods and has {current} currently"),
+        Some(other) => format!("{NOT_NOW} ({}): {}", other.reason(), other.message()),
+        None => NOT_NOW.to_owned(),
+    }
+}
+
 /// The budget with one allowed disruption less, or an error if there is none.
 fn decrement(budget: &Value, pod: &str) -> Result<Value, Status> {
     let (name, status) = (meta::of(budget).name(), PodDisruptionBudget::of(budget).status());
@@ -254,10 +278,7 @@ fn decrement(budget: &Value, pod: &str) -> Result<Value, Status> {
         return Err(Status::forbidden(BUDGETS, name, why));
     }
     if allowed == 0 {
-        let (desired, current) = (status.desired_healthy(), status.current_healthy());
-        return Err(refuse(format!(
-            "The disruption budget {name} needs {desired} healthy pods and has {current} currently"
-        )));
+        return Err(refuse(format!("The disruption budget {name} {}", why_exhausted(status))));
     }
     let (mut decremented, now) = (budget.clone(), time::format_s(now_s()));
     let mut view = PodDisruptionBudgetMut::of(&mut decremented);

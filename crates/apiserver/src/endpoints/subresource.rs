@@ -97,7 +97,7 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
         call.name = sent.clone();
         call.resource = kinds::find("", "v1", "pods").cloned().ok_or_else(Status::no_such_resource)?;
     }
-    if !sent.is_empty() && sent != call.name {
+    if sent != call.name {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
     let bindings = kinds::find("", "v1", "bindings").ok_or_else(Status::no_such_resource)?;

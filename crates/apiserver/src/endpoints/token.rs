@@ -50,21 +50,30 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let uid = meta::of(&account).uid().to_owned();
     let config = call.server.config();
     let checks_uid = config.feature_gates.is_on("TokenRequestServiceAccountUIDValidation");
-    if checks_uid && !meta::of(&sent).uid().is_empty() && meta::of(&sent).uid() != uid {
+    let sent_uid = meta::of(&sent).uid();
+    if !sent_uid.is_empty() && sent_uid != uid {
         let why = format!(
-            "the UID in the token request ({}) does not match the UID of the service account ({uid})",
-            meta::of(&sent).uid()
+            "the UID in the token request ({sent_uid}) does not match the UID of the service account ({uid})"
         );
-        return Err(Status::conflict(GroupResource::new(KIND.group, KIND.kind), &call.name, why));
+        if checks_uid {
+            return Err(Status::conflict(GroupResource::new(KIND.group, KIND.kind), &call.name, why));
+        }
+        call.request.notes().warn(format!(
+            "{why} but TokenRequestServiceAccountUIDValidation is not enabled. In the future, this will return a \
+             conflict error"
+        ));
     }
     let spec = TokenRequest::of(&sent).spec();
-    let mut valid_s = spec.expiration_seconds().filter(|valid_s| *valid_s != 0).unwrap_or(VALID_S_DEFAULT);
+    let mut valid_s = spec.expiration_seconds().unwrap_or(VALID_S_DEFAULT);
     check_validity(valid_s)?;
     let bound = bound(&call, spec.bound_object_ref()).await?;
 
     let longest_s = i64::try_from(config.service_account_max_token_expiration.as_secs()).unwrap_or(0);
-    if longest_s > 0 {
-        valid_s = valid_s.min(longest_s);
+    if longest_s > 0 && valid_s > longest_s {
+        call.request
+            .notes()
+            .warn(format!("requested expiration of {valid_s} seconds shortened to {longest_s} seconds"));
+        valid_s = longest_s;
     }
     let tokens = call.server.authenticator().service_accounts();
     valid_s = valid_s.min(tokens.valid_s_max());
@@ -94,18 +103,18 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
             return Err(Status::not_implemented(what));
         }
     };
-    let issued = json!({
-        "kind": KIND.kind, "apiVersion": expected.api_version,
-        "metadata": {
-            "name": call.name, "namespace": call.namespace, "uid": uid,
-            "creationTimestamp": time::format_s(now_s),
-        },
+    let mut issued = json!({
+        "kind": KIND.kind, "apiVersion": expected.api_version, "metadata": sent["metadata"],
         "spec": {
             "audiences": audiences, "expirationSeconds": valid_s, "boundObjectRef": spec.bound_object_ref().json(),
         },
         "status": {"token": token, "expirationTimestamp": time::format_s(now_s.saturating_add(valid_s))},
     });
-    negotiate::encode_object(TYPE_NAME, &call.request.parts().headers, StatusCode::CREATED, &issued)
+    let mut metadata = meta::of_mut(&mut issued);
+    metadata.set_name(&call.name).set_namespace(&call.namespace).set_uid(&uid);
+    metadata.set_creation_timestamp(&time::format_s(now_s));
+    let headers = &call.request.parts().headers;
+    negotiate::encode_object(TYPE_NAME, headers, StatusCode::CREATED, &issued)
 }
 
 fn check_validity(valid_s: i64) -> Result<(), Status> {
@@ -133,12 +142,16 @@ async fn bound(call: &Call<'_>, reference: BoundObjectReference<'_>) -> Result<V
         return Ok(Vec::new());
     }
     let (name, kind) = (reference.name(), reference.kind());
-    let (claim, plural, namespace) = match (reference.api_version(), kind) {
-        ("v1", "Pod") => ("pod", "pods", call.namespace.as_str()),
-        ("v1", "Secret") => ("secret", "secrets", call.namespace.as_str()),
-        ("v1", "Node") => ("node", "nodes", ""),
-        (api_version, kind) => {
-            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let (group, version) = match reference.api_version().split_once('/') {
+        // Upstream reads a malformed version as none.
+        Some((_, version)) if version.contains('/') => ("", ""),
+        parts => parts.unwrap_or(("", reference.api_version())),
+    };
+    let (claim, plural, namespace) = match (group, kind) {
+        ("", "Pod") => ("pod", "pods", call.namespace.as_str()),
+        ("", "Secret") => ("secret", "secrets", call.namespace.as_str()),
+        ("", "Node") => ("node", "nodes", ""),
+        _ => {
             let why = format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
             return Err(Status::bad_request(why));
         }

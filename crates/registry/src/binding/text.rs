@@ -1,32 +1,37 @@
 //! What a Binding changes in the stored text of a pod. Source: upstream `pkg/registry/core/pod/storage/storage.go`.
 
 use apimachinery::status::{GroupResource, Status};
-use apimachinery::views::corev1::{Binding, PodStatusMut};
+use apimachinery::views::corev1::{Binding, PodCondition, PodConditionMut, PodStatusMut};
 use apimachinery::views::{Place, View, ViewMut};
 use apimachinery::{Value, json, meta, time};
 use serde_json::json;
 use storage::record::{Encoded, Record};
 
+const PODS: GroupResource<'static> = GroupResource::new("", "pods");
 const BINDING: GroupResource<'static> = GroupResource::new("", "pods/binding");
 
 /// The pod after a Binding. `pod` is the current state.
-pub(super) fn bind(pod: &Record, name: &str, binding: &Value, now_s: i64) -> Result<Encoded, Status> {
+pub(super) fn bind(
+    pod: &Record,
+    key: &str,
+    name: &str,
+    binding: &Value,
+    now_s: i64,
+) -> Result<Encoded, Status> {
+    let precondition = |what: &str, sent: &str, stored: &str| {
+        if sent.is_empty() || sent == stored {
+            return Ok(());
+        }
+        let why = format!(
+            "StorageError: invalid object, Code: 4, Key: {key}, ResourceVersion: 0, AdditionalErrorMsg: \
+             Precondition failed: {what} in precondition: {sent}, {what} in object meta: {stored}"
+        );
+        Err(Status::conflict(PODS, name, why))
+    };
     let conflict = |why: String| Err(Status::conflict(BINDING, name, why));
     let sent = meta::of(binding);
-    let uid = string(json::text::find(pod.metadata(), &["uid"]));
-    if !sent.uid().is_empty() && sent.uid() != uid {
-        return conflict(format!(
-            "Precondition failed: UID in precondition: {}, UID in object meta: {uid}",
-            sent.uid(),
-        ));
-    }
-    let version = pod.revision().to_string();
-    if !sent.resource_version().is_empty() && sent.resource_version() != version {
-        return conflict(format!(
-            "Precondition failed: ResourceVersion in precondition: {}, ResourceVersion in object meta: {version}",
-            sent.resource_version(),
-        ));
-    }
+    precondition("UID", sent.uid(), &string(json::text::find(pod.metadata(), &["uid"])))?;
+    precondition("ResourceVersion", sent.resource_version(), &pod.revision().to_string())?;
     if !string(json::text::find(pod.metadata(), &["deletionTimestamp"])).is_empty() {
         return conflict(format!("pod {name} is being deleted, cannot be assigned to a host"));
     }
@@ -77,9 +82,17 @@ fn scheduled(mut status: Value, now_s: i64) -> Value {
     let mut fields = PodStatusMut::of(&mut status);
     // After the binding, the nominated node is obsolete.
     fields.nominated_node_name().remove();
-    match fields.view().conditions().iter().position(|known| known.type_() == "PodScheduled") {
-        Some(index) => fields.conditions().into_vec()[index] = condition,
-        None => fields.conditions().into_vec().push(condition),
+    let conditions = fields.conditions().into_vec();
+    match conditions.iter_mut().find(|known| PodCondition::of(known).type_() == "PodScheduled") {
+        Some(known) => {
+            let before = std::mem::replace(known, condition);
+            let before = PodCondition::of(&before);
+            if before.status() == "True" {
+                *PodConditionMut::of(known).last_transition_time().object() =
+                    before.last_transition_time().json().clone();
+            }
+        }
+        None => conditions.push(condition),
     }
     status
 }
@@ -100,9 +113,9 @@ mod tests {
     fn a_binding_sets_the_node_once() {
         let pod = pod(json!({"metadata": {"name": "a", "uid": "u"}, "spec": {},
             "status": {"phase": "Pending", "nominatedNodeName": "n2"}}));
-        let bound = Record::new(&bind(&pod, "a", &binding(), 0).unwrap(), 8);
+        let bound = Record::new(&bind(&pod, "/a", "a", &binding(), 0).unwrap(), 8);
         assert_eq!(bound.metadata(), br#"{"name":"a","uid":"u","resourceVersion":"8"}"#);
-        let status = bind(&bound, "a", &binding(), 0).unwrap_err();
+        let status = bind(&bound, "/a", "a", &binding(), 0).unwrap_err();
         let bound = bound.decode();
         assert_eq!(bound["spec"]["nodeName"], "n1");
         assert_eq!(bound["status"].get("nominatedNodeName"), None);
@@ -120,18 +133,18 @@ mod tests {
     #[test]
     fn a_pod_that_is_gated_or_going_is_not_bound() {
         let gated = pod(json!({"metadata": {}, "spec": {"schedulingGates": [{"name": "g"}]}}));
-        assert!(bind(&gated, "a", &binding(), 0).unwrap_err().message.contains("schedulingGates"));
+        assert!(bind(&gated, "/a", "a", &binding(), 0).unwrap_err().message.contains("schedulingGates"));
         let going = pod(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "spec": {}}));
-        assert!(bind(&going, "a", &binding(), 0).unwrap_err().message.contains("is being deleted"));
+        assert!(bind(&going, "/a", "a", &binding(), 0).unwrap_err().message.contains("is being deleted"));
         let mut other = binding();
         other["metadata"]["uid"] = json!("v");
         let free = pod(json!({"metadata": {"uid": "u"}, "spec": {"nodeName": "", "schedulingGates": []}}));
-        assert_eq!(bind(&free, "a", &other, 0).unwrap_err().code, 409);
+        assert_eq!(bind(&free, "/a", "a", &other, 0).unwrap_err().code, 409);
         let mut other = binding();
         other["metadata"]["resourceVersion"] = json!("6");
-        assert!(bind(&free, "a", &other, 0).unwrap_err().message.contains("ResourceVersion"));
+        assert!(bind(&free, "/a", "a", &other, 0).unwrap_err().message.contains("ResourceVersion"));
         other["metadata"] = json!({"uid": "u", "annotations": {"a": "b"}, "labels": {"c": "d"}});
-        let bound = Record::new(&bind(&free, "a", &other, 0).unwrap(), 8).decode();
+        let bound = Record::new(&bind(&free, "/a", "a", &other, 0).unwrap(), 8).decode();
         assert_eq!(bound["spec"], json!({"schedulingGates": [], "nodeName": "n1"}));
         assert_eq!(bound["metadata"]["annotations"], json!({"a": "b"}));
         assert_eq!(bound["metadata"]["labels"], json!({"c": "d"}));

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::amounts::Amounts;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
+use crate::status::WHOLE_OBJECT;
 use crate::strategy::Strategy;
 use crate::views::corev1::{ConfigMap, ConfigMapAt};
 use crate::views::{At, Map, TextMapAt};
@@ -33,7 +34,7 @@ impl<'a> Strategy<'a> for ConfigMapStrategy {
         keys(binary);
         size_bytes += decoded_size_bytes(binary);
         if size_bytes > DATA_SIZE_BYTES_MAX {
-            map.too_long(DATA_SIZE_BYTES_MAX);
+            map.child(WHOLE_OBJECT).too_long(DATA_SIZE_BYTES_MAX);
         }
     }
 

@@ -4,7 +4,7 @@ use super::service;
 use crate::checks::ip;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::corev1::{EndpointPortMut, Endpoints, EndpointsAt};
 use crate::{Value, checks, names, printer};
 
@@ -20,6 +20,7 @@ impl<'a> Strategy<'a> for EndpointsStrategy {
         deprecation_warning: Some(
             "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
         ),
+        update_warnings: UpdateWarnings::Always,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] =
@@ -32,11 +33,12 @@ impl<'a> Strategy<'a> for EndpointsStrategy {
                 subset.required("must specify `addresses` or `notReadyAddresses`");
             }
             for address in lists.iter().flat_map(|list| list.iter()) {
-                let given = ip::address(&address.ip());
+                ip::address(&address.ip());
                 address.hostname().format(names::dns1123_label);
-                address.node_name().format(names::dns1123_subdomain);
-                if let Some(given) = given {
-                    ip::reachable(&address.ip(), given);
+                address.node_name().format_if_set(names::dns1123_subdomain);
+                match ip::of(address.ip().text()) {
+                    Some(given) => ip::reachable(&address.ip(), given.to_canonical()),
+                    None => address.ip().invalid("must be a valid IP address"),
                 }
             }
             let ports = subset.ports();
@@ -47,12 +49,25 @@ impl<'a> Strategy<'a> for EndpointsStrategy {
                 port.name().format(names::dns1123_label);
                 checks::port_number(&port.port());
                 port.protocol().require_one_of(service::PROTOCOLS);
-                port.app_protocol().format(names::qualified_name);
+                port.app_protocol().format_if_set(names::qualified_name);
             }
         }
     }
 
     fn validate_update(_new: EndpointsAt<'_>, _old: Endpoints<'_>) {}
+
+    fn warnings(endpoints: EndpointsAt<'_>) {
+        // The controller copies the addresses of pods, and cannot mend them.
+        if endpoints.view().metadata().label("endpoints.kubernetes.io/managed-by")
+            == Some("endpoint-controller")
+        {
+            return;
+        }
+        for subset in endpoints.subsets() {
+            let addresses = subset.addresses().iter().chain(subset.not_ready_addresses());
+            addresses.for_each(|address| ip::warn_of_address(&address.ip()));
+        }
+    }
 
     fn cells(endpoints: Endpoints<'_>, now: Now) -> Vec<Value> {
         cells![endpoints.metadata().name(), addresses_text(endpoints), now.age(endpoints)]

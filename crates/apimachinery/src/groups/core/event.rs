@@ -11,7 +11,9 @@ pub(crate) struct EventStrategy;
 impl<'a> Strategy<'a> for EventStrategy {
     type Object = Event<'a>;
 
-    const OPTIONS: Options = Options { expires: true, cannot_own: true, ..Options::DEFAULT };
+    /// Events are named after their objects, whose names may be any segment of a path.
+    const OPTIONS: Options =
+        Options { name_format: names::path_segment, expires: true, cannot_own: true, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         column("Last Seen", "The time at which the most recent occurrence of this event was recorded."),
         column("Type", "Type of this event (Normal, Warning), new types could be added in the future"),

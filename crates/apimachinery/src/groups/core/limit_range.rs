@@ -18,7 +18,8 @@ pub(crate) struct LimitRangeStrategy;
 impl<'a> Strategy<'a> for LimitRangeStrategy {
     type Object = LimitRange<'a>;
 
-    const OPTIONS: Options = Options { configures_admission: true, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { configures_admission: true, name_is_optional: true, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = NAME_AND_CREATED_AT;
 
     fn validate(range: LimitRangeAt<'_>, _old: Option<LimitRange<'_>>) {

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::resources;
+use super::{json_annotation, resources, shown};
 use crate::checks::{go, ip};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod::placement;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
-use crate::strategy::{Context, Status, Strategy, Subresource};
-use crate::views::corev1::{Node, NodeAt, NodeMut, NodeSpecMut, NodeStatusMut};
-use crate::views::{Fill, View, ViewMut};
+use crate::status::quote;
+use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
+use crate::views::corev1::{Node, NodeAt, NodeMut, NodeSpecMut, NodeStatusMut, Taint};
+use crate::views::{Fill, List, ListAt, TextMapAt, TextsAt, View, ViewMut};
 use crate::{Value, names, printer};
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![match_pod_cidrs, |mut status: NodeStatusMut<'_>| {
@@ -26,6 +27,7 @@ pub(crate) struct NodeStrategy;
 impl<'a> Strategy<'a> for NodeStrategy {
     type Object = Node<'a>;
 
+    const OPTIONS: Options = Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Status", "The status of the node"),
@@ -48,15 +50,29 @@ impl<'a> Strategy<'a> for NodeStrategy {
         ),
     ];
 
+    /// The kubelet's dynamic configuration was removed, so only nodes that have its fields keep them.
+    fn prepare_create(mut node: NodeMut<'_>, _context: &Context<'_>) {
+        node.spec().config_source().remove();
+        node.status().config().remove();
+    }
+
     fn validate(node: NodeAt<'_>, _old: Option<Node<'_>>) {
-        taints(node);
+        let metadata = node.metadata();
+        annotations(metadata.annotations());
+        // Upstream names `metadata` in the paths of the taints and of the swap.
+        taints(node.spec().taints().reported_in(&metadata));
         amounts(node);
-        let spec = node.spec();
-        let ranges = spec.pod_cidrs();
-        let found: Vec<_> =
-            ranges.iter().filter_map(|range| ip::range(&range)).map(|range| range.first).collect();
-        if found.len() == ranges.len() && !ip::one_of_each_family(&found) {
-            ranges.invalid("may specify no more than one CIDR for each IP family");
+        let swap = node.status().node_info().swap().reported_as(&metadata, "nodeSwapStatus").capacity();
+        if swap.number().is_some_and(|bytes| bytes <= 0) {
+            swap.invalid("must be greater than zero");
+        }
+        declared_features(node.status().declared_features());
+        pod_cidrs(node.spec().pod_cidrs());
+    }
+
+    fn prepare_update(mut node: NodeMut<'_>, old: Node<'_>, _context: &Context<'_>) {
+        if !old.spec().config_source().is_set() {
+            node.spec().config_source().remove();
         }
     }
 
@@ -69,6 +85,20 @@ impl<'a> Strategy<'a> for NodeStrategy {
         if !old.provider_id().is_empty() && spec.provider_id().differs_from(old.provider_id()) {
             spec.provider_id().forbidden(why("providerID"));
         }
+        if spec.external_id().differs_from(old.external_id()) {
+            spec.external_id().forbidden("may not be updated");
+        }
+    }
+
+    fn warnings(node: NodeAt<'_>) {
+        let spec = node.spec();
+        if spec.config_source().is_set() {
+            spec.config_source().warn("the feature is removed");
+        }
+        if !spec.external_id().is_empty() {
+            spec.external_id().warn("this field is deprecated, and is unused by Kubernetes");
+        }
+        spec.pod_cidrs().iter().for_each(|range| ip::warn_of_range(&range));
     }
 
     fn cells(node: Node<'_>, now: Now) -> Vec<Value> {
@@ -106,12 +136,14 @@ impl Subresource<'_, Status> for NodeStrategy {
     }
 
     fn validate(node: NodeAt<'_>, _old: Node<'_>) {
+        annotations(node.metadata().annotations());
         amounts(node);
         let status = node.status();
+        declared_features(status.declared_features());
         let mut seen = BTreeSet::new();
         for address in status.addresses() {
             if !seen.insert((address.type_().text(), address.address().text())) {
-                address.duplicate();
+                address.duplicate_as(go::shown(address.json(), shown::NODE_ADDRESS));
             }
         }
     }
@@ -128,9 +160,86 @@ fn match_pod_cidrs(mut spec: NodeSpecMut<'_>) {
     }
 }
 
-fn taints(node: NodeAt<'_>) {
-    // Upstream uses this path in errors.
-    let taints = node.spec().taints().reported_in(&node.metadata());
+fn pod_cidrs(ranges: TextsAt<'_>) {
+    for range in ranges {
+        ip::range(&range);
+    }
+    if ranges.len() < 2 {
+        return;
+    }
+    let first = |text| ip::first_of_range(text).map(|address| address.to_canonical()).ok_or(text);
+    match ranges.texts().map(first).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if ip::one_of_each_family(&found) => return,
+        Ok(_) => {}
+        Err(text) => ranges.internal(format!(
+            "invalid PodCIDRs. failed to check with dual stack with error:failed to parse cidr value:{} with \
+             error:invalid CIDR address: {text}",
+            quote(text)
+        )),
+    }
+    ranges.invalid("may specify no more than one CIDR for each IP family");
+}
+
+/// A sorted set of names such as `Feature` or `Feature/part`.
+fn declared_features(features: TextsAt<'_>) {
+    const FORM: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., \
+                        MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
+    let is_segment = |part: &str| {
+        part.starts_with(|first: char| first.is_ascii_alphabetic())
+            && part.bytes().all(|c| c.is_ascii_alphanumeric())
+    };
+    let mut previous = None;
+    for feature in features {
+        let name = feature.text();
+        match previous.replace(name) {
+            Some(previous) if previous == name => feature.duplicate(),
+            Some(previous) if previous > name => feature.invalid("list must be sorted alphabetically"),
+            _ => {}
+        }
+        let invalid = |why: &str| feature.invalid(format!("invalid feature name {}: {why}", quote(name)));
+        if name.len() > names::SUBDOMAIN_LENGTH_MAX {
+            invalid("must be no more than 253 characters");
+        } else if !name.starts_with(|first: char| first.is_ascii_uppercase())
+            || !name.split('/').all(is_segment)
+        {
+            invalid(FORM);
+        }
+    }
+}
+
+fn annotations(annotations: TextMapAt<'_>) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let text = |name| annotations.view().get(name).filter(|text| !text.is_empty());
+    match text(TAINTS).map(|text| json_annotation::list::<Taint<'_>>(text, "core.Taint")) {
+        Some(Ok(list)) => taints(annotations.child(TAINTS).with(&list).typed()),
+        Some(Err(why)) => annotations.invalid_as(TAINTS, why),
+        None => {}
+    }
+    let avoided =
+        match text(AVOIDED).map(|text| json_annotation::document(text, "v1.AvoidPods", Value::is_object)) {
+            Some(Ok(avoided)) => avoided,
+            Some(Err(why)) => return annotations.child("AvoidPods").invalid_as(AVOIDED, why),
+            None => return,
+        };
+    let member = json_annotation::member;
+    for entry in
+        annotations.child(AVOIDED).with(member(&avoided, "preferAvoidPods")).typed::<List<'_, &Value>>()
+    {
+        let (signature, owner) =
+            (entry.child("PodSignature"), member(member(entry.json(), "podSignature"), "podController"));
+        if owner.is_null() {
+            signature.required("");
+        } else if member(owner, "controller") != true {
+            signature
+                .child("PodController")
+                .child("Controller")
+                .invalid_as(false, "must point to a controller");
+        }
+    }
+}
+
+fn taints(taints: ListAt<'_, Taint<'_>>) {
     let mut seen = BTreeSet::new();
     for taint in taints {
         let (key, value, effect) = (taint.key(), taint.value(), taint.effect());
@@ -142,7 +251,7 @@ fn taints(node: NodeAt<'_>) {
         effect.require_one_of(placement::TAINT_EFFECTS);
         if !seen.insert((key.text(), effect.text())) {
             taint.duplicate_with(
-                go::shown(taint.json(), go::TAINT),
+                go::shown(taint.json(), shown::TAINT),
                 "taints must be unique by key and effect pair",
             );
         }

@@ -2,18 +2,28 @@
 
 use serde_json::json;
 
-use super::persistent_volume_claim;
+use super::{persistent_volume_claim, shown};
+use crate::checks::go;
 use crate::defaulter::{Defaulter, defaulters};
-use crate::groups::core::pod::placement;
+use crate::groups::core::pod::{placement, warnings};
 use crate::groups::core::volume::persistent;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{
     PersistentVolume, PersistentVolumeAt, PersistentVolumeMut, PersistentVolumeSpecAt,
-    PersistentVolumeSpecMut, PersistentVolumeStatusMut,
+    PersistentVolumeSpecMut, PersistentVolumeStatusMut, VolumeNodeAffinity, VolumeNodeAffinityMut,
 };
-use crate::views::{Cursor, Fill, View, ViewMut};
+use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names, printer, time};
+
+const MOUNT_ANNOTATION: &str = "volume.beta.kubernetes.io/mount-options";
+const RENAMED_LABELS: [(&str, &str); 5] = [
+    ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+    ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+    ("beta.kubernetes.io/os", "kubernetes.io/os"),
+    ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+    ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+];
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     |mut volume: PersistentVolumeMut<'_>| volume.status().set_default(json!({})),
@@ -63,38 +73,25 @@ impl<'a> Strategy<'a> for PersistentVolumeStrategy {
             capacity.unsupported(&["storage"]);
         }
         for (_, amount) in capacity.entries() {
+            persistent_volume_claim::not_negative(&amount);
             persistent_volume_claim::positive(&amount);
         }
-        let policy = spec.persistent_volume_reclaim_policy();
-        policy.one_of(&["Delete", "Recycle", "Retain"]);
+        spec.persistent_volume_reclaim_policy().one_of(&["Delete", "Recycle", "Retain"]);
         let affinity = spec.node_affinity();
-        if affinity.is_set() {
-            if affinity.required().is_set() {
-                placement::node_selector(affinity.required());
-            } else {
-                affinity.required().required("must specify required node constraints");
-            }
+        if affinity.required().is_set() {
+            placement::node_selector(affinity.required());
+        } else if affinity.is_set() {
+            affinity.required().required("must specify required node constraints");
         }
-        persistent::one_source(spec);
-        if spec.local().is_set() && !affinity.is_set() {
-            Cursor::required(&affinity, "Local volume requires node affinity");
-        }
-        let path = spec.host_path().path().text();
-        if !path.is_empty()
-            && path.split('/').all(|step| matches!(step, "" | "."))
-            && policy.text() == "Recycle"
-        {
-            policy.forbidden("may not be 'recycle' for a hostPath mount of '/'");
-        }
+        source(spec, Some(volume.metadata().name().text()));
         spec.storage_class_name().format(names::dns1123_subdomain);
-        spec.volume_mode().one_of(&["Block", "Filesystem"]);
-        let class = spec.volume_attributes_class_name();
-        if class.is_set() {
-            class.require("an empty string is disallowed");
-            class.format(names::dns1123_subdomain);
-            if !spec.csi().is_set() {
-                spec.csi().required("has to be specified when using volumeAttributesClassName");
-            }
+        spec.volume_mode().one_of_if_set(&["Block", "Filesystem"]);
+        attributes_class(spec);
+        let annotations = volume.metadata().annotations();
+        if annotations.key(MOUNT_ANNOTATION).is_set() && !persistent::takes_mount_annotation(spec.view()) {
+            annotations
+                .child(MOUNT_ANNOTATION)
+                .forbidden("may not specify mount options for this volume type");
         }
     }
 
@@ -105,22 +102,46 @@ impl<'a> Strategy<'a> for PersistentVolumeStrategy {
                 .forbidden("spec.persistentvolumesource is immutable after creation");
         }
         spec.volume_mode().reported_in(&volume).require_unchanged(old.volume_mode());
-        if old.node_affinity().is_set() && spec.node_affinity().json() != old.node_affinity().json() {
+        let affinity = spec.node_affinity().reported_in(&volume);
+        if old.node_affinity().is_set() && !selects_same_nodes(affinity.view(), old.node_affinity()) {
             let why = "field is immutable, except for updating from beta label to GA";
-            spec.node_affinity().reported_in(&volume).invalid(why);
+            affinity.invalid_as(go::shown(affinity.json(), shown::VOLUME_NODE_AFFINITY), why);
+        }
+        if old.volume_attributes_class_name().is_some() && !spec.volume_attributes_class_name().is_set() {
+            spec.volume_attributes_class_name().forbidden("update from non-nil value to nil is forbidden");
         }
     }
 
     fn warnings(volume: PersistentVolumeAt<'_>) {
-        let class = volume.metadata().annotations().key(persistent_volume_claim::CLASS_ANNOTATION);
-        if class.is_set() {
-            class.warn(r#"deprecated since v1.8; use "storageClassName" attribute instead"#);
+        let (annotations, spec) = (volume.metadata().annotations(), volume.spec());
+        persistent_volume_claim::warn_of_class_annotation(annotations);
+        if annotations.key(MOUNT_ANNOTATION).is_set() {
+            annotations
+                .key(MOUNT_ANNOTATION)
+                .warn(r#"deprecated since v1.31; use "mountOptions" attribute instead"#);
         }
-        let policy = volume.spec().persistent_volume_reclaim_policy();
+        let policy = spec.persistent_volume_reclaim_policy();
         if policy.text() == "Recycle" {
             policy.warn(
-            "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning.",
-        );
+                "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic \
+                 provisioning.",
+            );
+        }
+        spec.node_affinity().required().node_selector_terms().iter().for_each(warnings::of_node_term);
+        for (source, why) in [
+            (*spec.cephfs(), "deprecated in v1.28, non-functional in v1.31+"),
+            (*spec.photon_persistent_disk(), "deprecated in v1.11, non-functional in v1.16+"),
+            (*spec.scale_io(), "deprecated in v1.16, non-functional in v1.22+"),
+            (
+                *spec.storageos().reported_as(&spec, "storageOS"),
+                "deprecated in v1.22, non-functional in v1.25+",
+            ),
+            (*spec.glusterfs(), "deprecated in v1.25, non-functional in v1.26+"),
+            (*spec.rbd(), "deprecated in v1.28, non-functional in v1.31+"),
+        ] {
+            if source.is_set() {
+                source.warn(why);
+            }
         }
     }
 
@@ -177,7 +198,7 @@ pub(crate) fn inline_spec(spec: PersistentVolumeSpecAt<'_>) {
         policy.forbidden("may only be Retain in the context of inline volumes");
     }
     spec.node_affinity().forbid_if_set(NOT_INLINE);
-    persistent::one_source(spec);
+    source(spec, None);
     if !spec.storage_class_name().is_empty() {
         spec.storage_class_name().forbidden(NOT_INLINE);
     }
@@ -185,4 +206,45 @@ pub(crate) fn inline_spec(spec: PersistentVolumeSpecAt<'_>) {
     if mode.is_set() && mode.text() != "Filesystem" {
         mode.forbidden("may not specify volumeMode other than Filesystem in the context of inline volumes");
     }
+    attributes_class(spec);
+}
+
+fn source(spec: PersistentVolumeSpecAt<'_>, name: Option<&str>) {
+    persistent::one_source(spec, name);
+    let (path, policy) = (spec.host_path().path().text(), spec.persistent_volume_reclaim_policy());
+    let depth = path.split('/').fold(0_usize, |depth, step| match step {
+        "" | "." => depth,
+        ".." => depth.saturating_sub(1),
+        _ => depth + 1,
+    });
+    if path.starts_with('/') && depth == 0 && policy.text() == "Recycle" {
+        policy.forbidden("may not be 'recycle' for a hostPath mount of '/'");
+    }
+}
+
+fn attributes_class(spec: PersistentVolumeSpecAt<'_>) {
+    let class = spec.volume_attributes_class_name();
+    if class.is_set() {
+        class.require("an empty string is disallowed");
+        class.format(names::dns1123_subdomain);
+        if !spec.csi().is_set() {
+            spec.csi().required("has to be specified when using volumeAttributesClassName");
+        }
+    }
+}
+
+/// Whether the affinities are equal, except that labels of a beta version have got their final names.
+fn selects_same_nodes(new: VolumeNodeAffinity<'_>, old: VolumeNodeAffinity<'_>) -> bool {
+    let mut renamed = old.json().clone();
+    let mut affinity = VolumeNodeAffinityMut::of(&mut renamed);
+    for (mut term, sent) in
+        affinity.required().node_selector_terms().items().zip(new.required().node_selector_terms())
+    {
+        for (mut requirement, sent) in term.match_expressions().items().zip(sent.match_expressions()) {
+            if RENAMED_LABELS.contains(&(requirement.view().key(), sent.key())) {
+                requirement.key().set(sent.key());
+            }
+        }
+    }
+    new.is_same(&renamed)
 }

@@ -8,14 +8,14 @@ use crate::checks::labels;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::quantity::{Format, Quantity};
-use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{
     PersistentVolumeClaim, PersistentVolumeClaimAt, PersistentVolumeClaimMut, PersistentVolumeClaimSpec,
     PersistentVolumeClaimSpecAt, PersistentVolumeClaimSpecMut, PersistentVolumeClaimStatusMut,
     ScopedResourceSelectorRequirement, TypedLocalObjectReferenceAt, TypedLocalObjectReferenceMut,
 };
-use crate::views::{Cursor, Fill, List, Map, TextsAt, View, ViewMut};
-use crate::{Value, names, printer, views};
+use crate::views::{Cursor, Fill, List, Map, TextMapAt, TextsAt, View, ViewMut};
+use crate::{Value, equality, names, printer, views};
 
 const MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
@@ -34,7 +34,8 @@ pub(crate) struct PersistentVolumeClaimStrategy;
 impl<'a> Strategy<'a> for PersistentVolumeClaimStrategy {
     type Object = PersistentVolumeClaim<'a>;
 
-    const OPTIONS: Options = Options { returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { returns_deleted_object: true, update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Status", "The current phase of the claim."),
@@ -55,8 +56,10 @@ impl<'a> Strategy<'a> for PersistentVolumeClaimStrategy {
         match_data_sources(claim.spec(), false);
     }
 
-    fn validate(claim: PersistentVolumeClaimAt<'_>, _old: Option<PersistentVolumeClaim<'_>>) {
-        validate_spec(claim.spec());
+    fn validate(claim: PersistentVolumeClaimAt<'_>, old: Option<PersistentVolumeClaim<'_>>) {
+        let groups =
+            old.map(|old| [old.spec().data_source().api_group(), old.spec().data_source_ref().api_group()]);
+        spec_with_sources(claim.spec(), groups.is_none_or(|groups| groups == [None, None]));
     }
 
     fn prepare_update(
@@ -64,31 +67,32 @@ impl<'a> Strategy<'a> for PersistentVolumeClaimStrategy {
         old: PersistentVolumeClaim<'_>,
         _context: &Context<'_>,
     ) {
-        match_data_sources(claim.spec(), old.spec().data_source().is_set());
+        match_data_sources(
+            claim.spec(),
+            old.spec().data_source().is_set() || old.spec().data_source_ref().is_set(),
+        );
     }
 
     fn validate_update(claim: PersistentVolumeClaimAt<'_>, old: PersistentVolumeClaim<'_>) {
-        let (spec, is_bound) = (claim.spec(), claim.status().phase().text() == "Bound");
-        let fixed = |spec: PersistentVolumeClaimSpec<'_>| {
-            let mut fixed = spec.json().clone();
-            let mut spec = PersistentVolumeClaimSpecMut::of(&mut fixed);
-            if is_bound {
-                spec.volume_attributes_class_name().remove();
-                spec.resources().requests().remove_key("storage");
-            }
-            // The binder sets the volume's name once. The storage class may be set if there was none.
-            if old.spec().volume_name().is_empty() {
-                spec.volume_name().remove();
-            }
-            if old.spec().storage_class_name().is_none() {
-                spec.storage_class_name().remove();
-            }
-            fixed
-        };
-        if fixed(spec.view()) != fixed(old.spec()) {
-            spec.forbidden(
-            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims",
-        );
+        let spec = claim.spec();
+        let annotations = claim.metadata().annotations();
+        let (annotated, was_annotated) =
+            (annotations.view().get(CLASS_ANNOTATION), old.metadata().annotation(CLASS_ANNOTATION));
+        let class = spec.storage_class_name().view();
+        // A claim without the field may get it, with the value of its annotation if it has one.
+        let gets_class = old.spec().storage_class_name().is_none()
+            && class.is_some()
+            && was_annotated.is_none_or(|was| class == Some(was));
+        let moves_to_field = gets_class && was_annotated.is_some() && annotated.is_none();
+        if !moves_to_field && annotated.unwrap_or("") != was_annotated.unwrap_or("") {
+            annotations.child(CLASS_ANNOTATION).invalid_as(annotated.unwrap_or(""), "field is immutable");
+        }
+        let changes = forbidden_changes(claim.view(), old.spec(), gets_class);
+        if !changes.is_empty() {
+            spec.forbidden(format!(
+                "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound \
+                 claims\n{changes}"
+            ));
         }
         let size =
             |amounts: Map<'_, views::Quantity<'_>>| Amounts::of(amounts).get("storage").unwrap_or_default();
@@ -97,6 +101,22 @@ impl<'a> Strategy<'a> for PersistentVolumeClaimStrategy {
         if requested < size(old.spec().resources().requests()) && requested <= size(old.status().capacity()) {
             requests.child("storage").forbidden("field can not be less than status.capacity");
         }
+        spec.volume_mode().reported_in(&claim).require_unchanged(old.spec().volume_mode());
+        let attributes = spec.volume_attributes_class_name();
+        if attributes.is_empty()
+            && attributes.differs_from(old.spec().volume_attributes_class_name())
+            && old.status().current_volume_attributes_class_name().is_some()
+        {
+            let to = if attributes.is_set() { "empty string" } else { "nil" };
+            attributes.forbidden(format!(
+                "update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil"
+            ));
+        }
+    }
+
+    fn warnings(claim: PersistentVolumeClaimAt<'_>) {
+        warn_of_class_annotation(claim.metadata().annotations());
+        spec_warnings(claim.spec());
     }
 
     fn cells(claim: PersistentVolumeClaim<'_>, now: Now) -> Vec<Value> {
@@ -163,11 +183,6 @@ impl Subresource<'_, Status> for PersistentVolumeClaimStrategy {
             "NodeResizePending",
         ];
         let status = claim.status();
-        let not_negative = |amount: &Cursor<'_>| {
-            if let Some(negative) = amount.quantity().filter(|amount| amount.is_negative()) {
-                amount.invalid_as(negative.to_units(), "must be a valid resource quantity");
-            }
-        };
         let is_resource = |map: &Cursor<'_>, name: &str| {
             let before = map.error_count();
             map.format_of(name, names::qualified_name);
@@ -190,6 +205,45 @@ impl Subresource<'_, Status> for PersistentVolumeClaimStrategy {
             }
         }
     }
+}
+
+/// What differs in the spec although it must not; empty if nothing does.
+fn forbidden_changes(
+    claim: PersistentVolumeClaim<'_>,
+    old: PersistentVolumeClaimSpec<'_>,
+    gets_class: bool,
+) -> String {
+    // Undo the allowed changes in a copy.
+    let mut rest = claim.spec().json().clone();
+    let mut undone = PersistentVolumeClaimSpecMut::of(&mut rest);
+    if claim.status().phase() == "Bound" {
+        undone.volume_attributes_class_name().set_json(old.volume_attributes_class_name().into());
+        if let Some(size) =
+            old.resources().requests().get("storage").filter(|_| undone.resources().requests().is_set())
+        {
+            undone.resources().requests().insert("storage", size.json().clone());
+        }
+    }
+    // The binder sets the volume's name once.
+    if old.volume_name().is_empty() {
+        undone.volume_name().remove();
+    }
+    if gets_class {
+        undone.storage_class_name().remove();
+    }
+    equality::describe_changes("spec.", PersistentVolumeClaimSpec::of(&rest), old)
+}
+
+pub(super) fn warn_of_class_annotation(annotations: TextMapAt<'_>) {
+    let class = annotations.key(CLASS_ANNOTATION);
+    if class.is_set() {
+        class.warn(r#"deprecated since v1.8; use "storageClassName" attribute instead"#);
+    }
+}
+
+pub(crate) fn spec_warnings(spec: PersistentVolumeClaimSpecAt<'_>) {
+    resources::warn_of_fraction(&spec.resources().requests().key("storage"));
+    resources::warn_of_fraction(&spec.resources().limits().key("storage"));
 }
 
 /// The annotation is older than the field and takes precedence.
@@ -227,6 +281,11 @@ fn match_data_sources(mut spec: PersistentVolumeClaimSpecMut<'_>, had_source: bo
 }
 
 pub(crate) fn validate_spec(spec: PersistentVolumeClaimSpecAt<'_>) {
+    spec_with_sources(spec, true);
+}
+
+/// Upstream does not check the API groups of the sources in an update of a claim that has one.
+fn spec_with_sources(spec: PersistentVolumeClaimSpecAt<'_>, checks_groups: bool) {
     access_modes(spec.access_modes(), "at least 1 access mode is required");
     labels::selector(spec.selector());
     // Upstream omits `requests` in this path.
@@ -237,21 +296,23 @@ pub(crate) fn validate_spec(spec: PersistentVolumeClaimSpecAt<'_>) {
         storage.required("");
     }
     spec.storage_class_name().format(names::dns1123_subdomain);
-    spec.volume_mode().one_of(&["Block", "Filesystem"]);
+    spec.volume_mode().one_of_if_set(&["Block", "Filesystem"]);
     let (source, reference) = (spec.data_source(), spec.data_source_ref());
-    data_source(source);
-    data_source(reference.cast());
+    data_source(source, checks_groups);
+    data_source(reference.cast(), checks_groups);
     reference.namespace().format(names::dns1123_label);
     let (local, any) = (source.view(), reference.view());
     let is_same =
         (local.api_group(), local.kind(), local.name()) == (any.api_group(), any.kind(), any.name());
-    if source.is_set() && reference.is_set() && !is_same {
-        spec.invalid_as("spec.dataSource", "must match dataSourceRef");
+    if source.is_set() && !reference.namespace().is_empty() {
+        spec.invalid_as(json!({}), "may not be specified when dataSourceRef.namespace is specified");
+    } else if source.is_set() && reference.is_set() && !is_same {
+        spec.invalid_as(json!({}), "must match dataSourceRef");
     }
     spec.volume_attributes_class_name().format(names::dns1123_subdomain);
 }
 
-fn data_source(source: TypedLocalObjectReferenceAt<'_>) {
+fn data_source(source: TypedLocalObjectReferenceAt<'_>, checks_group: bool) {
     if !source.is_set() {
         return;
     }
@@ -261,7 +322,9 @@ fn data_source(source: TypedLocalObjectReferenceAt<'_>) {
         let why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
         source.invalid_as(source.kind().text(), why);
     }
-    source.api_group().format(names::dns1123_subdomain);
+    if checks_group {
+        source.api_group().format(names::dns1123_subdomain);
+    }
 }
 
 pub(super) fn access_modes(modes: TextsAt<'_>, missing: &str) {
@@ -269,8 +332,15 @@ pub(super) fn access_modes(modes: TextsAt<'_>, missing: &str) {
     for mode in modes.texts().filter(|mode| !MODES.contains(mode)) {
         modes.unsupported_as(mode, MODES);
     }
-    if modes.len() > 1 && modes.texts().any(|mode| mode == "ReadWriteOncePod") {
+    let has_other = modes.texts().any(|mode| mode != "ReadWriteOncePod" && MODES.contains(&mode));
+    if has_other && modes.view().contains("ReadWriteOncePod") {
         modes.forbidden("may not use ReadWriteOncePod with other access modes");
+    }
+}
+
+pub(super) fn not_negative(at: &Cursor<'_>) {
+    if let Some(negative) = at.quantity().filter(|amount| amount.is_negative()) {
+        at.invalid_as(negative.to_units(), "must be a valid resource quantity");
     }
 }
 

@@ -1,8 +1,9 @@
 //! Pod. The rules of its spec also hold in the templates of workloads (pod_template.rs).
 
 mod container;
-pub(super) mod defaults;
+mod defaults;
 pub(super) mod downward_api;
+pub(super) mod image;
 pub(crate) mod placement;
 mod prepare;
 mod probes;
@@ -14,20 +15,24 @@ mod status;
 mod table;
 mod update;
 pub(crate) mod usage;
-pub(super) mod warnings;
+pub(crate) mod warnings;
+
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::Value;
 use crate::amounts::Amounts;
+use crate::checks::ip;
 use crate::defaulter::Defaulter;
 use crate::printer::{Column, Now};
+use crate::status::quote;
 use crate::strategy::{
     Context, EphemeralContainers, MetadataField, Options, Resize, Status, Strategy, Subresource,
     UpdateWarnings,
 };
 use crate::views::corev1::{Pod, PodAt, PodMut, PodStatusMut, ScopedResourceSelectorRequirement};
 use crate::views::{Fill, View, ViewMut};
+use crate::{Value, equality};
 
 /// Marks the pod that shows a static pod of a kubelet.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -55,11 +60,11 @@ impl<'a> Strategy<'a> for PodStrategy {
     fn initial_status(pod: Pod<'_>, status: &mut Value) {
         let mut status = PodStatusMut::of(status);
         status.phase().set("Pending");
-        status.qos_class().set(qos::class(pod.spec()));
+        status.qos_class().set(qos::reported(pod));
     }
 
-    fn prepare_create(pod: PodMut<'_>, _context: &Context<'_>) {
-        prepare::create(pod);
+    fn prepare_create(pod: PodMut<'_>, context: &Context<'_>) {
+        prepare::create(pod, context.now_s);
     }
 
     fn validate(pod: PodAt<'_>, old: Option<Pod<'_>>) {
@@ -74,7 +79,14 @@ impl<'a> Strategy<'a> for PodStrategy {
     }
 
     fn warnings(pod: PodAt<'_>) {
+        warnings::of_name(pod.metadata(), "the Pod's hostname");
         warnings::of(pod.metadata(), pod.spec());
+    }
+
+    fn prepare_warnings(pod: PodAt<'_>) {
+        if pod.spec().os().name().text() != "windows" {
+            warnings::of_app_armor(pod.metadata().annotations(), pod.spec());
+        }
     }
 
     fn cells(pod: Pod<'_>, now: Now) -> Vec<Value> {
@@ -120,6 +132,12 @@ impl Subresource<'_, Status> for PodStrategy {
     fn validate(pod: PodAt<'_>, old: Pod<'_>) {
         status::validate(pod, old);
     }
+
+    fn part_warnings(pod: PodAt<'_>) {
+        let status = pod.status();
+        let hosts = status.host_ips().iter().map(|host| host.cast());
+        status.pod_ips().iter().chain(hosts).for_each(|entry| ip::warn_of_address(&entry.ip()));
+    }
 }
 
 impl Subresource<'_, EphemeralContainers> for PodStrategy {
@@ -138,15 +156,16 @@ impl Subresource<'_, EphemeralContainers> for PodStrategy {
     /// Ephemeral containers can be added, but not changed or removed.
     fn validate(pod: PodAt<'_>, old: Pod<'_>) {
         let containers = pod.spec().ephemeral_containers();
+        let by_name: BTreeMap<_, _> = containers.view().iter().map(|one| (one.name(), one)).collect();
         for known in old.spec().ephemeral_containers() {
-            let what = match containers.view().iter().rfind(|one| one.name() == known.name()) {
-                Some(kept) if kept.json() == known.json() => continue,
-                Some(_) => "changed",
-                None => "removed",
+            let what = match by_name.get(known.name()) {
+                Some(kept) if kept.is_same(known) => continue,
+                Some(kept) => format!("changed\n{}", equality::describe_changes("", *kept, known)),
+                None => "removed\n".to_owned(),
             };
             containers.forbidden(format!(
-                "existing ephemeral containers {} may not be {what}\n",
-                json!(known.name())
+                "existing ephemeral containers {} may not be {what}",
+                quote(known.name())
             ));
         }
     }
@@ -204,10 +223,5 @@ fn metadata_and_spec(pod: PodAt<'_>) {
                 .forbid_if_set("must not be specified when serviceAccountName is not set");
         }
     }
-    for container in container::all_of(spec) {
-        let image = container.image();
-        if image.text().trim().len() != image.text().len() {
-            image.invalid("must not have leading or trailing whitespace");
-        }
-    }
+    spec.containers().iter().chain(spec.init_containers()).for_each(container::trimmed_image);
 }

@@ -84,6 +84,7 @@ pub(crate) fn long_running(template: PodTemplateSpecAt<'_>, kind: &str) {
 
 pub(crate) fn warnings(template: PodTemplateSpecAt<'_>) {
     pod::warnings::of(template.metadata(), template.spec());
+    pod::warnings::of_app_armor(template.metadata().annotations(), template.spec());
 }
 
 pub(crate) fn labels(template: PodTemplateSpec<'_>) -> Map<'_, &str> {

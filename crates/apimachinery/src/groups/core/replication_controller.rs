@@ -1,7 +1,7 @@
 //! ReplicationController, and the rules for counts of replicas that `apps` shares.
 
-use super::pod_template;
 use super::pod_template::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
+use super::{pod, pod_template};
 use crate::amounts::Amounts;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells};
@@ -11,6 +11,8 @@ use crate::views::corev1::{
 };
 use crate::views::{At, View, ViewMut};
 use crate::{Value, printer};
+
+const NON_CONVERTIBLE: &str = "non-convertible.kubernetes.io";
 
 pub(super) const DEFAULTS: &[Defaulter] =
     defaulters![default_from_template, |mut spec: ReplicationControllerSpecMut<'_>| spec
@@ -45,10 +47,29 @@ impl<'a> Strategy<'a> for ReplicationControllerStrategy {
         pod_template::long_running(template, "ReplicationController");
     }
 
-    fn validate_update(_new: ReplicationControllerAt<'_>, _old: ReplicationController<'_>) {}
+    /// Annotations name the fields of a ReplicaSet that were lost when it was converted to this kind.
+    fn validate_update(controller: ReplicationControllerAt<'_>, old: ReplicationController<'_>) {
+        let selector = controller.spec().selector();
+        for (name, value) in
+            old.metadata().annotations().filter(|(name, _)| name.starts_with(NON_CONVERTIBLE))
+        {
+            let Some((_, field)) = name.split_once('/') else { continue };
+            if !field.contains("selector") {
+                controller.child(field).with(&value.into()).not_found("unknown non-convertible field");
+            } else if selector.differs_from(old.spec().selector()) {
+                selector.invalid("cannot update non-convertible selector");
+            }
+        }
+    }
 
-    fn warnings(controller: ReplicationControllerAt<'_>) {
+    fn create_warnings(controller: ReplicationControllerAt<'_>) {
+        pod::warnings::of_name(controller.metadata(), "Pod names and hostnames");
         pod_template::warnings(controller.spec().template());
+    }
+
+    /// Upstream warns of the template that is replaced.
+    fn update_warnings(controller: ReplicationControllerAt<'a>, old: ReplicationController<'a>) {
+        pod_template::warnings(controller.spec().template().with(old.spec().template().json()).typed());
     }
 
     fn cells(controller: ReplicationController<'_>, now: Now) -> Vec<Value> {

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::resources;
+use super::{resources, shown};
 use crate::amounts::Amounts;
+use crate::checks::go;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Options, Status, Strategy, Subresource};
-use crate::views::ResourceListAt;
 use crate::views::corev1::{
     ResourceQuota, ResourceQuotaAt, ScopeSelectorAt, ScopedResourceSelectorRequirement,
 };
+use crate::views::{Cursor, ResourceListAt};
 use crate::{Value, printer};
 
 const SCOPES: &[&str] = &[
@@ -44,30 +45,51 @@ impl<'a> Strategy<'a> for ResourceQuotaStrategy {
         let hard = spec.hard();
         amounts(hard);
         let scopes = spec.scopes();
-        let conflicts = |used: &BTreeSet<&str>| {
+        let conflicts = |at: &Cursor<'_>, used: &BTreeSet<&str>| {
             for pair in [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]] {
                 if pair.iter().all(|scope| used.contains(scope)) {
-                    scopes.invalid("conflicting scopes");
+                    at.invalid_as(scopes.json().clone(), "conflicting scopes");
                 }
             }
         };
-
-        for scope in scopes.texts() {
-            if !SCOPES.contains(&scope) {
-                scopes.invalid("unsupported scope");
-            }
-            if !applies_to_all(scope, hard) {
-                scopes.invalid("unsupported scope applied to resource");
-            }
+        let used: BTreeSet<&str> = scopes.texts().collect();
+        if used.iter().any(|scope| !SCOPES.contains(scope)) {
+            scopes.invalid("unsupported scope");
         }
-        conflicts(&scopes.texts().collect());
-        scope_selector(spec.scope_selector(), hard);
-        let expressions = spec.scope_selector().match_expressions().view();
-        conflicts(&expressions.iter().map(|expression| expression.scope_name()).collect());
+        if !apply_to_all(&used, hard) {
+            scopes.invalid("unsupported scope applied to resource");
+        }
+        conflicts(&scopes, &used);
+        let (selector, expressions) = (spec.scope_selector(), spec.scope_selector().match_expressions());
+        let used = expressions.view().iter().map(|expression| expression.scope_name()).collect();
+        if !apply_to_all(&used, hard) {
+            let shown = go::shown(selector.json(), shown::SCOPE_SELECTOR);
+            expressions.invalid_as(shown, "unsupported scope applied to resource");
+        }
+        scope_selector(selector);
+        conflicts(&expressions, &used);
     }
 
     fn validate_update(quota: ResourceQuotaAt<'_>, old: ResourceQuota<'_>) {
-        quota.spec().scopes().require_unchanged(old.spec().scopes());
+        let scopes = quota.spec().scopes();
+        if scopes.texts().collect::<BTreeSet<_>>() != old.spec().scopes().iter().collect() {
+            scopes.invalid("field is immutable");
+        }
+    }
+
+    fn create_warnings(quota: ResourceQuotaAt<'_>) {
+        let hard = Amounts::of(quota.spec().hard().view());
+        for resource in ["cpu", "memory", "ephemeral-storage"] {
+            let (requests, limits) = (format!("requests.{resource}"), format!("limits.{resource}"));
+            // `cpu` and `memory` are older names of their requests.
+            let is_older = hard.get(&requests).is_none() && resource != "ephemeral-storage";
+            let requests = if is_older { resource } else { &requests };
+            if let Some((request, limit)) = hard.get(requests).zip(hard.get(&limits)).filter(|(a, b)| a > b) {
+                quota.warn(format!(
+                    "ResourceQuota {requests} ({request}) should be less than {limits} ({limit})"
+                ));
+            }
+        }
     }
 
     fn cells(quota: ResourceQuota<'_>, now: Now) -> Vec<Value> {
@@ -121,16 +143,13 @@ fn amounts(amounts: ResourceListAt<'_>) {
 }
 
 /// Upstream omits the index of an expression in these paths.
-fn scope_selector(selector: ScopeSelectorAt<'_>, hard: ResourceListAt<'_>) {
+fn scope_selector(selector: ScopeSelectorAt<'_>) {
     let expressions = selector.match_expressions();
     for expression in expressions {
         let (scope, operator) = (expression.scope_name().text(), expression.operator().text());
         let values = expression.values().reported_in(&expressions);
         if !SCOPES.contains(&scope) {
             expression.scope_name().reported_in(&expressions).invalid("unsupported scope");
-        }
-        if !applies_to_all(scope, hard) {
-            expressions.invalid_as(selector.json().clone(), "unsupported scope applied to resource");
         }
         let at_operator = expression.operator().reported_in(&expressions);
         if !matches!(scope, "PriorityClass" | "VolumeAttributesClass")
@@ -160,8 +179,11 @@ fn scope_selector(selector: ScopeSelectorAt<'_>, hard: ResourceListAt<'_>) {
     }
 }
 
-fn applies_to_all(scope: &str, hard: ResourceListAt<'_>) -> bool {
-    hard.view().keys().all(|resource| !resources::is_quota(resource) || applies_to(scope, resource))
+fn apply_to_all(used: &BTreeSet<&str>, hard: ResourceListAt<'_>) -> bool {
+    let applies = |scope| {
+        hard.view().keys().all(|resource| !resources::is_quota(resource) || applies_to(scope, resource))
+    };
+    SCOPES.iter().copied().filter(|scope| used.contains(scope)).all(applies)
 }
 
 /// Whether a scope can be used with this resource.
@@ -170,7 +192,6 @@ fn applies_to(scope: &str, resource: &str) -> bool {
     match scope {
         "BestEffort" => resource == "pods",
         "VolumeAttributesClass" => matches!(resource, "persistentvolumeclaims" | "requests.storage"),
-        scope if SCOPES.contains(&scope) => resource == "pods" || computes.contains(&resource),
-        _ => true,
+        _ => resource == "pods" || computes.contains(&resource),
     }
 }

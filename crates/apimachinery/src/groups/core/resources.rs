@@ -1,6 +1,6 @@
 //! Names and amounts of resources, in containers, quotas and limit ranges.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::quantity::Quantity;
 use crate::views::corev1::{ResourceClaim, ResourceRequirementsAt};
@@ -32,8 +32,7 @@ const AMOUNTS: &[&str] = &[
     "limits.ephemeral-storage",
 ];
 const CONTAINER: &[&str] = &["cpu", "memory", "ephemeral-storage"];
-/// Resources of a whole pod, sorted.
-const POD: &[&str] = &["cpu", "memory"];
+const COMPUTE: &[&str] = &["cpu", "memory"];
 
 /// The object that has resources. It determines the allowed names.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -121,23 +120,51 @@ pub(crate) fn amount(at: &Cursor<'_>, resource: &str) {
 }
 
 fn whole_pages(at: &Cursor<'_>, resource: &str) {
-    let size = resource.strip_prefix(HUGE_PAGES).and_then(|size| Quantity::parse(size).ok());
-    let (Some(size), Some(amount)) = (size, at.quantity()) else { return };
-    let divides =
-        size > Quantity::ZERO && size.to_millis() % 1000 == 0 && amount.to_units() % size.to_units() == 0;
-    if !divides {
+    let (Some(size), Some(amount)) = (resource.strip_prefix(HUGE_PAGES), at.quantity()) else { return };
+    let divides = |size: Quantity| {
+        size > Quantity::ZERO && size.to_millis() % 1000 == 0 && amount.to_units() % size.to_units() == 0
+    };
+    if !Quantity::parse(size).is_ok_and(divides) {
         at.invalid(format!("{amount} is not positive integer multiple of {resource}"));
+    }
+}
+
+/// Warns of an amount of memory or storage that is no whole number of bytes.
+pub(super) fn warn_of_fraction(at: &Cursor<'_>) {
+    // Only these suffixes and negative exponents can give a fraction.
+    let may_be_fraction = at.text().contains(['m', 'n', 'u', '-']);
+    if may_be_fraction && at.quantity().is_some_and(|amount| amount.to_millis() % 1000 != 0) {
+        at.warn(format!("fractional byte value {:?} is invalid, must be an integer", at.text()));
     }
 }
 
 /// `limits`, `requests` and `claims`; `claims` are those of the pod.
 pub(super) fn requirements(resources: ResourceRequirementsAt<'_>, owner: Owner, claims: &BTreeSet<&str>) {
-    let (limits, requests) = (resources.limits(), resources.requests());
+    limits_and_requests(&resources, resources.limits(), resources.requests(), owner);
+    used_claims(resources.claims(), claims);
+}
+
+/// The overhead of a runtime, which has the rules of a container's limits. Errors name it `at.limits`.
+pub(crate) fn overhead<'a>(at: &Cursor<'a>, amounts: ResourceListAt<'a>) {
+    limits_and_requests(
+        at,
+        amounts.reported_as(at, "limits"),
+        at.child("requests").typed(),
+        Owner::Container,
+    );
+}
+
+fn limits_and_requests<'a>(
+    resources: &Cursor<'_>,
+    limits: ResourceListAt<'a>,
+    requests: ResourceListAt<'a>,
+    owner: Owner,
+) {
     let check = |resource: &str, at: &Cursor<'_>| {
         match owner {
             Owner::Container => container_name(at, resource),
-            Owner::Pod if name(at, resource) && !POD.contains(&resource) && !is_huge_pages(resource) => {
-                at.unsupported_as(resource, POD);
+            Owner::Pod if name(at, resource) && !COMPUTE.contains(&resource) && !is_huge_pages(resource) => {
+                at.unsupported_as(resource, &["cpu", HUGE_PAGES, "memory"]);
             }
             Owner::Pod => {}
         }
@@ -166,33 +193,31 @@ pub(super) fn requirements(resources: ResourceRequirementsAt<'_>, owner: Owner, 
         whole_pages(&request, resource);
     }
     let names: Vec<&str> = limits.entries().chain(requests.entries()).map(|(resource, _)| resource).collect();
-    if names.iter().any(|name| is_huge_pages(name)) && !names.iter().any(|name| POD.contains(name)) {
+    if names.iter().any(|name| is_huge_pages(name)) && !names.iter().any(|name| COMPUTE.contains(name)) {
         resources.forbidden("HugePages require cpu or memory");
-    }
-    used_claims(resources.claims(), claims);
-}
-
-/// `limits` alone, such as the overhead of a runtime.
-pub(crate) fn limits_only(limits: ResourceListAt<'_>) {
-    for (resource, limit) in limits.entries() {
-        container_name(&limit, resource);
-        amount(&limit, resource);
-        whole_pages(&limit, resource);
     }
 }
 
 fn used_claims(used: ListAt<'_, ResourceClaim<'_>>, claims: &BTreeSet<&str>) {
-    let mut seen = BTreeSet::new();
+    // The requests of each claim; an empty one stands for all.
+    let mut seen: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for claim in used {
         let (name, request) = (claim.name().text(), claim.request());
         if name.is_empty() {
             claim.required("");
             continue;
         }
-        request.format(names::dns1123_label);
-        let part_is_used = request.is_empty() && seen.iter().any(|(other, _)| *other == name);
-        if part_is_used || seen.contains(&(name, "")) || !seen.insert((name, request.text())) {
+        let requests = seen.entry(name).or_default();
+        if requests.contains("") {
             claim.duplicate_as(name);
+        } else {
+            request.format(names::dns1123_label);
+            if requests.contains(request.text()) {
+                claim.duplicate_as(format!("{name}/{}", request.text()));
+            } else if request.is_empty() && !requests.is_empty() {
+                claim.duplicate_as(name);
+            }
+            requests.insert(request.text());
         }
         if !claims.contains(name) {
             let known = claims.iter().copied().collect::<Vec<_>>().join(", ");

@@ -1,16 +1,18 @@
 //! Secret.
 
+mod key_pair;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::config_map;
+use super::{config_map, json_annotation};
+use crate::Value;
 use crate::amounts::Amounts;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::Strategy;
+use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::corev1::{Secret, SecretAt, SecretMut};
 use crate::views::{Cursor, ViewMut};
-use crate::{Value, json};
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![|mut secret: SecretMut<'_>| {
     secret.type_().set_default("Opaque");
@@ -22,6 +24,7 @@ pub(crate) struct SecretStrategy;
 impl<'a> Strategy<'a> for SecretStrategy {
     type Object = Secret<'a>;
 
+    const OPTIONS: Options = Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Type", "What the secret is for."), column("Data", "Number of keys."), AGE];
 
@@ -61,6 +64,15 @@ impl<'a> Strategy<'a> for SecretStrategy {
         }
     }
 
+    fn warnings(secret: SecretAt<'_>) {
+        let file = |name| config_map::decoded(secret.data().key(name).text());
+        if secret.type_().text() == "kubernetes.io/tls"
+            && let Err(error) = key_pair::check(&file("tls.crt"), &file("tls.key"))
+        {
+            secret.warn(error.to_string());
+        }
+    }
+
     fn cells(secret: Secret<'_>, now: Now) -> Vec<Value> {
         cells![secret.metadata().name(), secret.type_(), secret.data().len(), now.age(secret)]
     }
@@ -84,11 +96,8 @@ fn docker_config(file: &Cursor<'_>) {
         file.required("");
         return;
     }
-    let bytes = config_map::decoded(file.text());
-    let why = match json::decode(&bytes) {
-        Ok((Value::Object(_) | Value::Null, _)) => return,
-        Ok((other, _)) => json::cannot_unmarshal(&other, "map[string]interface {}"),
-        Err(error) => error.to_string(),
-    };
-    file.invalid_as("<secret contents redacted>", why);
+    let text = String::from_utf8_lossy(&config_map::decoded(file.text())).into_owned();
+    if let Err(why) = json_annotation::document(&text, "map[string]interface {}", Value::is_object) {
+        file.invalid_as("<secret contents redacted>", why);
+    }
 }

@@ -1,6 +1,7 @@
 //! The sources of a pod's volumes. Persistent volumes share most of them (volume/persistent.rs).
 
 mod files;
+pub(super) mod overlaps;
 pub(super) mod persistent;
 mod sources;
 
@@ -10,6 +11,7 @@ use super::pod;
 use crate::checks::Union;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::names;
+use crate::status::quote;
 use crate::views::corev1::{
     AzureDiskVolumeSourceMut, ConfigMapVolumeSourceMut, DownwardAPIVolumeSourceMut, HostPathVolumeSourceMut,
     ISCSIPersistentVolumeSourceMut, ISCSIVolumeSourceMut, ProjectedVolumeSourceMut,
@@ -61,13 +63,15 @@ fn default_volume(mut volume: VolumeMut<'_>) {
     if sent.json().as_object().is_some_and(|members| members.keys().all(|name| name == "name")) {
         volume.empty_dir().set_json(json!({}));
     } else if let Some(image) = sent.image().option() {
-        let policy = pod::defaults::pull_policy(image.reference());
+        let policy = pod::image::pull_policy(image.reference());
         volume.image().pull_policy().set_default(policy);
     }
 }
 
-/// Requires exactly one valid source. Of several, the first in this order is validated.
-pub(super) fn one_source(volume: VolumeAt<'_>) {
+/// Requires exactly one valid source. Of several, the first in this order is validated. `pod_name` is `None` in a
+/// template.
+pub(super) fn one_source(volume: VolumeAt<'_>, pod_name: Option<&str>) {
+    let name = volume.name();
     let mut source = Union::new(TOO_MANY_SOURCES);
     source.member(volume.empty_dir(), sources::empty_dir);
     source.member(volume.host_path(), sources::host_path);
@@ -78,7 +82,12 @@ pub(super) fn one_source(volume: VolumeAt<'_>) {
     source.member(volume.aws_elastic_block_store(), sources::aws);
     source.member(volume.secret(), files::secret);
     source.member(volume.nfs(), sources::nfs);
-    source.member(volume.iscsi(), sources::iscsi);
+    source.member(volume.iscsi(), |disk| {
+        sources::iscsi(disk, "must be valid format starting with iqn, eui, or naa")
+    });
+    if let Some(why) = sources::long_iscsi_interface(volume.iscsi().view(), name.text()) {
+        name.invalid(why);
+    }
     source.member(volume.glusterfs(), sources::glusterfs);
     source.member(volume.flocker(), sources::flocker);
     source.member(volume.persistent_volume_claim(), |claim| require_all(&[&claim.claim_name()]));
@@ -87,9 +96,14 @@ pub(super) fn one_source(volume: VolumeAt<'_>) {
         disk.volume_id().require("");
         sources::local_secret(disk.secret_ref());
     });
-    source.member(volume.cephfs(), |disk| require_all(&[&disk.monitors()]));
+    source.member(volume.cephfs().reported_as(&volume, "cephFS"), |_| {
+        require_all(&[&volume.cephfs().monitors()])
+    });
     source.member(volume.quobyte(), sources::quobyte);
-    source.member(volume.downward_api(), files::downward_api);
+    // The misspelt path is upstream's.
+    source.member(volume.downward_api().reported_as(&volume, "downwarAPI"), |_| {
+        files::downward_api(volume.downward_api())
+    });
     source.member(volume.fc(), sources::fibre_channel);
     source.member(volume.flex_volume(), sources::flex_volume);
     source.member(volume.config_map(), files::config_map);
@@ -102,8 +116,21 @@ pub(super) fn one_source(volume: VolumeAt<'_>) {
     source.member(volume.projected(), files::projected);
     source.member(volume.scale_io(), sources::scale_io);
     source.member(volume.csi(), sources::csi);
-    source.member(volume.ephemeral(), sources::ephemeral);
-    source.member(volume.image(), |image| image.pull_policy().one_of(&["Always", "IfNotPresent", "Never"]));
+    source.member(volume.ephemeral(), |ephemeral| {
+        sources::ephemeral(ephemeral);
+        if let Some(pod_name) = pod_name.filter(|pod_name| !pod_name.is_empty() && !name.is_empty()) {
+            let claim = format!("{pod_name}-{}", name.text());
+            for why in names::dns1123_subdomain(&claim) {
+                name.invalid(format!("PVC name {}: {why}", quote(&claim)));
+            }
+        }
+    });
+    source.member(volume.image(), |image| {
+        if pod_name.is_some() {
+            image.reference().require("");
+        }
+        image.pull_policy().require_one_of(&["Always", "IfNotPresent", "Never"]);
+    });
     if !source.is_set() {
         volume.required("must specify a volume type");
     }

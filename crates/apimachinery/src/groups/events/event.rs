@@ -1,10 +1,12 @@
 //! Event of `events.k8s.io`: stored as the core group's Event, whose fields these rules read, but stricter.
 
 use crate::Value;
-use crate::groups::core::EventStrategy as Stored;
+use crate::checks::go;
+use crate::groups::core::{EventStrategy as Stored, shown};
 use crate::printer::{Column, Now};
 use crate::strategy::{Conversion, Options, Strategy};
 use crate::views::corev1::{Event, EventAt};
+use crate::views::{Cursor, View};
 
 /// Renamed members of an event: core name, events.k8s.io name.
 const EVENT_MEMBERS: &[(&str, &str)] = &[
@@ -33,9 +35,6 @@ impl<'a> Strategy<'a> for EventStrategy {
 
     fn validate(event: EventAt<'_>, old: Option<Event<'_>>) {
         crate::groups::core::event::validate(event, "reportingController");
-        if old.is_some() {
-            return;
-        }
         let series = event.series();
         if series.is_set() {
             if series.count().int() < 2 {
@@ -44,6 +43,9 @@ impl<'a> Strategy<'a> for EventStrategy {
             if !series.last_observed_time().is_set() {
                 series.last_observed_time().required("");
             }
+        }
+        if old.is_some() {
+            return;
         }
         event.event_time().require("");
         let type_ = event.type_();
@@ -59,18 +61,29 @@ impl<'a> Strategy<'a> for EventStrategy {
 
     /// Only the series may change.
     fn validate_update(event: EventAt<'_>, old: Event<'_>) {
-        event.involved_object().require_unchanged(old.involved_object());
+        let changed =
+            |at: &Cursor<'_>, fields| at.invalid_as(go::shown(at.json(), fields), "field is immutable");
+        if event.involved_object().differs_from(old.involved_object()) {
+            changed(&event.involved_object(), shown::OBJECT_REFERENCE);
+        }
         event.reason().require_unchanged(old.reason());
         event.message().require_unchanged(old.message());
-        event.source().require_unchanged(old.source());
+        if event.source().differs_from(old.source()) {
+            changed(&event.source(), shown::EVENT_SOURCE);
+        }
         event.first_timestamp().require_unchanged(old.first_timestamp());
         event.last_timestamp().require_unchanged(old.last_timestamp());
         event.count().require_unchanged(old.count());
         event.type_().require_unchanged(old.type_());
         event.event_time().require_unchanged(old.event_time());
         event.action().require_unchanged(old.action());
-        event.related().require_unchanged(old.related());
-        event.reporting_component().require_unchanged(old.reporting_component());
+        if event.related().is_set() != old.related().is_set() || event.related().differs_from(old.related()) {
+            changed(&event.related(), shown::OBJECT_REFERENCE);
+        }
+        event
+            .reporting_component()
+            .reported_as(&event, "reportingController")
+            .require_unchanged(old.reporting_component());
         event.reporting_instance().require_unchanged(old.reporting_instance());
     }
 

@@ -22,7 +22,7 @@ impl<'a> Strategy<'a> for RuntimeClassStrategy {
     fn validate(class: RuntimeClassAt<'_>, _old: Option<RuntimeClass<'_>>) {
         class.handler().require_format(names::dns1123_label);
         let overhead = class.overhead();
-        resources::limits_only(overhead.pod_fixed());
+        resources::overhead(&overhead, overhead.pod_fixed());
         let scheduling = class.scheduling();
         labels::labels(scheduling.node_selector());
         let tolerations = scheduling.tolerations();

@@ -14,6 +14,7 @@ use crate::views::{ListAt, View};
 const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
+const RULES_NEED_POLICY: &str = "must specify restartPolicy when restart rules are used";
 
 /// Every container of a pod.
 pub(super) fn all_of(spec: PodSpecAt<'_>) -> impl Iterator<Item = ContainerAt<'_>> {
@@ -28,46 +29,65 @@ pub(super) fn is_sidecar(init_container: Container<'_>) -> bool {
 pub(super) fn validate_all(spec: PodSpecAt<'_>, pod: &PodContext<'_>) {
     let (regular, init, ephemeral) = (spec.containers(), spec.init_containers(), spec.ephemeral_containers());
     let mut taken = BTreeSet::new();
-    let mut unique_name = |container: ContainerAt<'_>| {
-        let name = container.name();
-        if !name.is_empty() && !taken.insert(name.text().to_owned()) {
-            name.duplicate();
-        }
-    };
     regular.require("");
-    let mut host_ports = BTreeSet::new();
     for container in regular {
         common(container, pod);
-        unique_name(container);
+        if !taken.insert(container.name().text()) {
+            container.name().duplicate();
+        }
         probes::lifecycle_and_probes(container, pod);
         restart_rules(container);
     }
+    let mut host_ports = BTreeSet::new();
     for container in regular {
         used_host_ports(container, &mut host_ports);
     }
     for container in init {
         common(container, pod);
-        restart_rules(container);
-        unique_name(container);
-        used_host_ports(container, &mut BTreeSet::new());
+        if container.restart_policy().is_set() {
+            restart_rules(container);
+        } else if !container.restart_policy_rules().is_empty() {
+            container.restart_policy().required(RULES_NEED_POLICY);
+        }
+        let name = container.name();
+        if taken.contains(name.text()) {
+            name.duplicate();
+        } else if !name.is_empty() {
+            taken.insert(name.text());
+        }
+        // Init containers run one after the other. Upstream reports each as the first.
+        used_host_ports(container.reported_at(&init.item(0)), &mut BTreeSet::new());
         if is_sidecar(container.view()) {
             probes::lifecycle_and_probes(container, pod);
         } else {
             plain_init_container(container);
         }
     }
-    let targets: BTreeSet<&str> =
-        regular.iter().chain(init.iter()).map(|container| container.name().text()).collect();
+    if ephemeral.is_empty() {
+        return;
+    }
+    taken.extend(init.view().iter().map(|container| container.name()));
+    let targets = taken.clone();
     for container in ephemeral {
         common(container.cast(), pod);
-        unique_name(container.cast());
+        trimmed_image(container.cast());
+        if !taken.insert(container.name().text()) {
+            container.name().duplicate();
+        }
         let target = container.target_container_name();
         if !target.is_empty() && !targets.contains(target.text()) {
             target.not_found("");
         }
         ephemeral_container(container);
     }
-    file_variables(spec);
+}
+
+/// A template may have a blank image for a webhook to replace; a container that runs may not.
+pub(super) fn trimmed_image(container: ContainerAt<'_>) {
+    let image = container.image();
+    if image.text().trim().len() != image.len() {
+        image.invalid("must not have leading or trailing whitespace");
+    }
 }
 
 fn plain_init_container(container: ContainerAt<'_>) {
@@ -114,7 +134,7 @@ fn common(container: ContainerAt<'_>, pod: &PodContext<'_>) {
         source.prefix().format(names::environment_name);
         let given = [source.config_map_ref().cast(), source.secret_ref()];
         for reference in given.iter().filter(|reference| reference.is_set()) {
-            reference.name().require_format(names::dns1123_subdomain);
+            reference.name().require_format(source_name);
         }
         match given.iter().filter(|reference| reference.is_set()).count() {
             0 => sources.invalid_as("", "must specify one of: `configMapRef` or `secretRef`"),
@@ -128,6 +148,14 @@ fn common(container: ContainerAt<'_>, pod: &PodContext<'_>) {
     resources::requirements(container.resources(), resources::Owner::Container, &pod.claims);
     resize_policy(container.resize_policy(), pod);
     security::of_container(container.security_context(), pod.host_users);
+}
+
+/// Upstream checks the name in `envFrom` like a `generateName`: it ignores a final dash and the character before it.
+fn source_name(name: &str) -> Vec<String> {
+    match name.strip_suffix('-').and_then(|start| start.strip_suffix(|last: char| last.is_ascii())) {
+        Some(start) => names::dns1123_subdomain(&format!("{start}a")),
+        None => names::dns1123_subdomain(name),
+    }
 }
 
 fn ports(ports: ListAt<'_, ContainerPort<'_>>) {
@@ -199,8 +227,9 @@ fn value_from(variable: EnvVarAt<'_>) {
 }
 
 /// Environment variables from a file need an `emptyDir` volume that contains the file.
-fn file_variables(spec: PodSpecAt<'_>) {
-    let volumes = spec.volumes().view();
+pub(super) fn file_variables(spec: PodSpecAt<'_>) {
+    let volumes: BTreeMap<_, _> =
+        spec.volumes().view().iter().map(|volume| (volume.name(), volume)).collect();
     for container in all_of(spec) {
         for variable in container.env() {
             let reference = variable.value_from().file_key_ref();
@@ -208,7 +237,7 @@ fn file_variables(spec: PodSpecAt<'_>) {
                 continue;
             }
             let name = reference.volume_name();
-            match volumes.iter().find(|volume| volume.name() == name.text()) {
+            match volumes.get(name.text()) {
                 None => name.not_found(""),
                 Some(volume) if !volume.empty_dir().is_set() => {
                     name.invalid("referenced volume must be of type emptyDir");
@@ -227,6 +256,7 @@ fn mounts(container: ContainerAt<'_>, pod: &PodContext<'_>) {
         .iter()
         .map(|device| (device.name(), device.device_path()))
         .collect();
+    let device_paths: BTreeSet<&str> = devices.values().copied().collect();
     let privileged = container.security_context().privileged().is_true();
     let mut paths = BTreeSet::new();
     for mount in mounts {
@@ -242,7 +272,7 @@ fn mounts(container: ContainerAt<'_>, pod: &PodContext<'_>) {
         if devices.contains_key(name.text()) {
             name.invalid("must not already exist in volumeDevices");
         }
-        if devices.values().any(|device| *device == path.text()) {
+        if device_paths.contains(path.text()) {
             path.invalid("must not already exist as a path in volumeDevices");
         }
         // Upstream omits the index of the mount in these paths.
@@ -254,18 +284,18 @@ fn mounts(container: ContainerAt<'_>, pod: &PodContext<'_>) {
         }
         volume::local_path(&expression);
         let propagation = mount.mount_propagation().reported_in(&mounts);
-        propagation.one_of(&["Bidirectional", "HostToContainer", "None"]);
+        propagation.one_of_if_set(&["Bidirectional", "HostToContainer", "None"]);
         if propagation.text() == "Bidirectional" && !privileged {
             propagation
                 .forbidden("Bidirectional mount propagation is available only to privileged containers");
         }
         let recursive = mount.recursive_read_only().reported_in(&mounts);
-        recursive.one_of(&["Disabled", "Enabled", "IfPossible"]);
+        recursive.one_of_if_set(&["Disabled", "Enabled", "IfPossible"]);
         if matches!(recursive.text(), "Enabled" | "IfPossible") {
             if !mount.read_only().is_true() {
                 recursive.forbidden("may only be specified when readOnly is true");
             }
-            if !matches!(propagation.text(), "" | "None") {
+            if !matches!(propagation.view(), None | Some("None")) {
                 recursive.forbidden("may only be specified when mountPropagation is None or not specified");
             }
         }
@@ -278,6 +308,7 @@ fn devices(container: ContainerAt<'_>, pod: &PodContext<'_>) {
     }
     let mounts: BTreeMap<&str, &str> =
         container.volume_mounts().view().iter().map(|mount| (mount.name(), mount.mount_path())).collect();
+    let mount_paths: BTreeSet<&str> = mounts.values().copied().collect();
     let (mut seen, mut paths) = (BTreeSet::new(), BTreeSet::new());
     for device in container.volume_devices() {
         let (name, path) = (device.name(), device.device_path());
@@ -295,16 +326,15 @@ fn devices(container: ContainerAt<'_>, pod: &PodContext<'_>) {
             Some(_) => {}
         }
         path.require("");
-        if !paths.insert(path.text()) {
-            path.invalid("must be unique");
-        }
         if path.text().split('/').any(|step| step == "..") {
             path.invalid("can not contain backsteps ('..')");
+        } else if !paths.insert(path.text()) {
+            path.invalid("must be unique");
         }
         if mounts.contains_key(name.text()) {
             name.invalid("must not already exist in volumeMounts");
         }
-        if mounts.values().any(|mount| *mount == path.text()) {
+        if mount_paths.contains(path.text()) {
             path.invalid("must not already exist as a path in volumeMounts");
         }
     }
@@ -335,18 +365,18 @@ fn resize_policy(policies: ListAt<'_, ContainerResizePolicy<'_>>, pod: &PodConte
 fn restart_rules(container: ContainerAt<'_>) {
     let (policy, rules) = (container.restart_policy(), container.restart_policy_rules());
     if !policy.is_set() && !rules.is_empty() {
-        policy.required("must specify restartPolicy when restart rules are used");
+        policy.required(RULES_NEED_POLICY);
     }
-    if policy.is_set() {
-        policy.one_of_even_empty(RESTART_POLICIES);
-    }
+    policy.one_of_if_set(RESTART_POLICIES);
     rules.max_items(20);
     for rule in rules {
         rule.action().one_of_even_empty(&["Restart", "RestartAllContainers"]);
         let codes = rule.exit_codes();
-        if codes.require("must be specified") {
+        if codes.is_set() {
             codes.operator().one_of_even_empty(&["In", "NotIn"]);
             codes.values().max_items(255);
+        } else {
+            codes.required("must be specified");
         }
     }
 }

@@ -2,19 +2,33 @@
 
 use serde_json::json;
 
-use super::qos;
+use super::{image, qos};
 use crate::amounts;
 use crate::amounts::{Amounts, Side};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::resources;
+use crate::meta::MetaMut;
 use crate::views::corev1::{
     ContainerMut, ContainerPortMut, EphemeralContainerMut, GRPCActionMut, HTTPGetActionMut,
-    ObjectFieldSelectorMut, PodMut, PodSpecMut, ProbeMut,
+    ObjectFieldSelectorMut, PodMut, PodSpecMut, PodTemplateSpecMut, ProbeMut,
 };
 use crate::views::{Fill, View, ViewMut};
 
+/// Init containers were annotations before they were a field. Old kubelets would run them without any admission.
+const INIT_ANNOTATIONS: [&str; 4] = [
+    "pod.alpha.kubernetes.io/init-containers",
+    "pod.alpha.kubernetes.io/init-container-statuses",
+    "pod.beta.kubernetes.io/init-containers",
+    "pod.beta.kubernetes.io/init-container-statuses",
+];
+
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     default_pod,
+    |mut template: PodTemplateSpecMut<'_>| {
+        if template.view().metadata().annotations().any(|(name, _)| INIT_ANNOTATIONS.contains(&name)) {
+            drop_init_annotations(template.metadata());
+        }
+    },
     |mut spec: PodSpecMut<'_>| {
         spec.dns_policy().set_default("ClusterFirst");
         spec.restart_policy().set_default("Always");
@@ -40,11 +54,23 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     }
 ];
 
+fn drop_init_annotations(mut metadata: MetaMut<'_>) {
+    for name in INIT_ANNOTATIONS {
+        metadata.remove_annotation(name);
+    }
+}
+
 fn default_pod(mut pod: PodMut<'_>) {
+    if pod.view().metadata().annotations().any(|(name, _)| INIT_ANNOTATIONS.contains(&name)) {
+        drop_init_annotations(pod.metadata());
+    }
     if !pod.spec().is_set() {
         return;
     }
     let mut spec = pod.spec();
+    if spec.view().termination_grace_period_seconds().is_some_and(i64::is_negative) {
+        spec.termination_grace_period_seconds().set(1);
+    }
     spec.enable_service_links().set_default(true);
     let host_network = spec.view().host_network();
     let complete = |mut container: ContainerMut<'_>| {
@@ -102,26 +128,12 @@ fn match_service_account(mut spec: PodSpecMut<'_>) {
 fn default_container(mut container: ContainerMut<'_>) {
     container.termination_message_path().set_default("/dev/termination-log");
     container.termination_message_policy().set_default("File");
-    let policy = pull_policy(container.view().image());
-    container.image_pull_policy().set_default(policy);
+    if container.view().image_pull_policy().is_empty() {
+        let policy = image::pull_policy(container.view().image());
+        container.image_pull_policy().set(policy);
+    }
 }
 
 fn default_ephemeral_container(container: EphemeralContainerMut<'_>) {
     default_container(container.into());
-}
-
-pub(crate) fn pull_policy(image: &str) -> &'static str {
-    if image_tag(image) == "latest" { "Always" } else { "IfNotPresent" }
-}
-
-/// The tag of an image reference; an image without tag and digest is `latest`, one with only a digest has none.
-fn image_tag(image: &str) -> &str {
-    let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
-    let last = name.rsplit('/').next().unwrap_or_default();
-    match (last.split_once(':'), digest) {
-        (Some((_, tag)), _) => tag,
-        (None, Some(_)) => "",
-        (None, None) if name.is_empty() => "",
-        (None, None) => "latest",
-    }
 }

@@ -46,7 +46,12 @@ pub(crate) fn field_reference(reference: ObjectFieldSelectorAt<'_>, allowed: &[&
             reference.format_of(key, names::qualified_name);
         }
         Some(_) => unknown(format!("field label does not support subscript: {path}")),
-        None if allowed.contains(&path) || path == "spec.host" && allowed.contains(&"spec.nodeName") => {}
+        None if allowed.contains(&path) => {}
+        None if path == "spec.host" => {
+            if !allowed.contains(&"spec.nodeName") {
+                field.unsupported_as("spec.nodeName", allowed);
+            }
+        }
         None if KNOWN.contains(&path) || VARIABLE_FIELDS.contains(&path) => field.unsupported(allowed),
         None => unknown(format!("field label not supported: {path}")),
     }
@@ -78,7 +83,8 @@ pub(crate) fn resource_reference(reference: ResourceFieldSelectorAt<'_>, from_vo
     else {
         return;
     };
-    let (allowed, what) = match resource.text().split_once('.').map_or("", |(_, name)| name) {
+    let name = ["limits.", "requests."].iter().find_map(|side| resource.text().strip_prefix(side));
+    let (allowed, what) = match name.unwrap_or("") {
         "cpu" => (&["1m", "1"][..], "1m and 1 are supported with the cpu resource"),
         "memory" => (
             SIZES,

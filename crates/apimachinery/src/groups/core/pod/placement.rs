@@ -1,6 +1,6 @@
 //! Rules for the placement of a pod: affinity, tolerations, topology spread.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checks::labels;
 use crate::names;
@@ -8,7 +8,7 @@ use crate::views::corev1::{
     AffinityAt, NodeSelectorAt, NodeSelectorTermAt, PodAffinityTermAt, Toleration, TopologySpreadConstraint,
 };
 use crate::views::metav1::LabelSelector;
-use crate::views::{At, ListAt, TextsAt, View};
+use crate::views::{At, Cursor, List, ListAt, TextsAt, View};
 
 pub(crate) const TAINT_EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
@@ -93,7 +93,12 @@ fn pod_term(term: PodAffinityTermAt<'_>) {
     for namespace in term.namespaces().texts() {
         term.child("namespace").format_of(namespace, names::dns1123_label);
     }
-    label_keys(term.label_selector().view(), term.match_label_keys(), Some(term.mismatch_label_keys()));
+    label_keys(
+        &term,
+        term.label_selector().view(),
+        term.match_label_keys(),
+        Some(term.mismatch_label_keys()),
+    );
     term.topology_key().require("can not be empty");
     term.topology_key().format_even_empty(names::qualified_name);
 }
@@ -130,6 +135,8 @@ pub(crate) fn tolerations(tolerations: ListAt<'_, Toleration<'_>>) {
 }
 
 pub(super) fn topology_spread(constraints: ListAt<'_, TopologySpreadConstraint<'_>>) {
+    let pairs = constraints.view().iter().map(|one| (one.topology_key(), one.when_unsatisfiable()));
+    let last_index: BTreeMap<_, usize> = pairs.zip(0..).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let (skew, domains) = (constraint.max_skew(), constraint.min_domains());
         if skew.int() <= 0 {
@@ -140,10 +147,7 @@ pub(super) fn topology_spread(constraints: ListAt<'_, TopologySpreadConstraint<'
         if !matches!(action.text(), "DoNotSchedule" | "ScheduleAnyway") {
             action.unsupported_as(action.text(), &["DoNotSchedule", "ScheduleAnyway"]);
         }
-        let mut later = constraints.view().iter().skip(index + 1);
-        if later.any(|other| {
-            (other.topology_key(), other.when_unsatisfiable()) == (topology.text(), action.text())
-        }) {
+        if last_index[&(topology.text(), action.text())] > index {
             let shown = format!("{{{}, {}}}", topology.text(), action.text());
             constraint.child("{topologyKey, whenUnsatisfiable}").duplicate_as(shown);
         }
@@ -155,15 +159,20 @@ pub(super) fn topology_spread(constraints: ListAt<'_, TopologySpreadConstraint<'
                 format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {}", action.text());
             domains.invalid(why);
         }
-        constraint.node_affinity_policy().one_of(&["Honor", "Ignore"]);
-        constraint.node_taints_policy().one_of(&["Honor", "Ignore"]);
-        label_keys(constraint.label_selector().view(), constraint.match_label_keys(), None);
+        constraint.node_affinity_policy().one_of_if_set(&["Honor", "Ignore"]);
+        constraint.node_taints_policy().one_of_if_set(&["Honor", "Ignore"]);
+        label_keys(&constraint, constraint.label_selector().view(), constraint.match_label_keys(), None);
         labels::selector(constraint.label_selector());
     }
 }
 
 /// Label keys whose values are added to a selector. They need a selector and must not occur in it.
-fn label_keys<'a>(selector: LabelSelector<'_>, matching: TextsAt<'a>, mismatching: Option<TextsAt<'a>>) {
+fn label_keys<'a>(
+    owner: &Cursor<'_>,
+    selector: LabelSelector<'_>,
+    matching: TextsAt<'a>,
+    mismatching: Option<TextsAt<'a>>,
+) {
     for keys in [Some(matching), mismatching].into_iter().flatten() {
         if !selector.is_set() && !keys.is_empty() {
             keys.forbidden("must not be specified when labelSelector is not set");
@@ -173,12 +182,17 @@ fn label_keys<'a>(selector: LabelSelector<'_>, matching: TextsAt<'a>, mismatchin
     }
     // For each of these keys, the server adds one expression to the selector of a new pod (prepare.rs). A second one
     // must be from the client.
+    let indexes: BTreeMap<&str, usize> = matching.texts().zip(0..).collect();
     let mut selected: BTreeSet<&str> = selector.match_labels().keys().collect();
     for key in selector.match_expressions().iter().map(|expression| expression.key()) {
         if !selected.insert(key)
-            && let Some(named) = matching.iter().find(|named| named.text() == key)
+            && let Some(index) = indexes.get(key)
         {
-            named.invalid("exists in both matchLabelKeys and labelSelector");
+            // Upstream omits `matchLabelKeys` in this path.
+            owner
+                .typed::<List<'_, &str>>()
+                .item(*index)
+                .invalid_as(key, "exists in both matchLabelKeys and labelSelector");
         }
     }
     let excluded: BTreeSet<&str> = mismatching.into_iter().flat_map(|keys| keys.texts()).collect();

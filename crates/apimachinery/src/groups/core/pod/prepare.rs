@@ -1,21 +1,22 @@
 //! What the server sets in a new pod and in its status. Source: upstream `pkg/registry/core/pod/strategy.go`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::json;
 
 use super::security::APP_ARMOR;
-use crate::Value;
 use crate::views::corev1::{
-    ContainerMut, PodAffinityMut, PodAffinityTermMut, PodCondition, PodMut, PodStatus, PodStatusMut,
+    ContainerMut, PodAffinityMut, PodAffinityTermMut, PodMut, PodStatus, PodStatusMut,
 };
 use crate::views::metav1::LabelSelectorMut;
 use crate::views::{Fill, List, View, ViewMut};
+use crate::{Value, time};
 
-pub(super) fn create(mut pod: PodMut<'_>) {
+pub(super) fn create(mut pod: PodMut<'_>, now_s: i64) {
     if !pod.view().spec().scheduling_gates().is_empty() {
         pod.status().conditions().set_json(json!([{
-            "type": "PodScheduled", "status": "False", "lastProbeTime": null, "lastTransitionTime": null,
+            "type": "PodScheduled", "status": "False", "lastProbeTime": null,
+            "lastTransitionTime": time::format_s(now_s),
             "reason": "SchedulingGated", "message": "Scheduling is blocked due to non-empty scheduling gates",
         }]));
     }
@@ -81,7 +82,7 @@ fn copy_app_armor_annotations(pod: &mut PodMut<'_>) {
     pod.spec().containers().items().for_each(copy);
 }
 
-fn app_armor_profile(annotation: &str) -> Option<Value> {
+pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
     const NAME_BYTES_MAX: usize = 4095;
     match annotation {
         "unconfined" => Some(json!({"type": "Unconfined"})),
@@ -98,11 +99,14 @@ fn app_armor_profile(annotation: &str) -> Option<Value> {
 pub(super) fn status(mut status: PodStatusMut<'_>, old: PodStatus<'_>) {
     status.qos_class().set_default(old.qos_class());
     status.observed_generation().set_default(old.observed_generation());
-    let mut known: Vec<PodCondition<'_>> = old.conditions().iter().collect();
+    let mut known: BTreeMap<&str, VecDeque<i64>> = BTreeMap::new();
+    for condition in old.conditions() {
+        known.entry(condition.type_()).or_default().push_back(condition.observed_generation());
+    }
     for mut condition in status.conditions().items() {
-        let type_ = condition.view().type_();
-        let Some(index) = known.iter().position(|known| known.type_() == type_) else { continue };
-        condition.observed_generation().set_default(known.remove(index).observed_generation());
+        if let Some(generation) = known.get_mut(condition.view().type_()).and_then(VecDeque::pop_front) {
+            condition.observed_generation().set_default(generation);
+        }
     }
     // The first of `podIPs` is `podIP`. The older field wins, because older kubelets change only that one.
     let sent = status.view();

@@ -17,9 +17,10 @@ pub(super) fn lifecycle_and_probes(container: ContainerAt<'_>, pod: &PodContext<
     let signal = lifecycle.stop_signal();
     match pod.os {
         _ if !signal.is_set() => {}
-        "" => signal.forbidden("may not be set for containers with empty `spec.os.name`"),
-        "windows" => signal.one_of(&["SIGKILL", "SIGTERM"]),
-        _ => signal.one_of(SIGNALS),
+        None => signal.forbidden("may not be set for containers with empty `spec.os.name`"),
+        Some("windows") => signal.one_of_even_empty(&["SIGKILL", "SIGTERM"]),
+        Some("linux") => signal.one_of_even_empty(SIGNALS),
+        Some(_) => {}
     }
     for (probe, is_readiness) in [
         (container.liveness_probe(), false),

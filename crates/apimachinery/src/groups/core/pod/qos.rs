@@ -2,10 +2,18 @@
 
 use crate::quantity::Quantity;
 use crate::views;
-use crate::views::corev1::{PodSpec, ResourceRequirements};
+use crate::views::corev1::{Pod, PodSpec, ResourceRequirements};
 use crate::views::{Map, View};
 
 pub(super) const COMPUTE: [&str; 2] = ["cpu", "memory"];
+
+/// The class in the status, which a client may choose when it creates the pod, or else that of the spec.
+pub(super) fn reported(pod: Pod<'_>) -> &str {
+    match pod.status().qos_class() {
+        "" => class(pod.spec()),
+        reported => reported,
+    }
+}
 
 /// From the CPU and memory of the pod itself, or else of its containers.
 pub(crate) fn class(spec: PodSpec<'_>) -> &'static str {

@@ -12,8 +12,12 @@ use crate::views::{Fill, List, ListAt, View, ViewMut};
 const SIDES: [Side; 2] = [Side::Requests, Side::Limits];
 const ONLY_CPU_AND_MEMORY: &str = "only cpu and memory resources are mutable";
 
-/// Takes only the resources from the request.
+/// Takes only the resources from the request. One that adds or removes containers stays, and validation refuses it.
 pub(super) fn prepare(mut spec: PodSpecMut<'_>, old: PodSpec<'_>) {
+    let counts = |spec: PodSpec<'_>| (spec.containers().len(), spec.init_containers().len());
+    if counts(spec.view()) != counts(old) {
+        return;
+    }
     let sent = std::mem::replace(spec.place().object(), old.json().clone());
     let sent = PodSpec::of(&sent);
     spec.resources().copy_from(sent.resources());
@@ -38,7 +42,7 @@ fn take_resources<'a>(
 
 pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     let (spec, before) = (pod.spec(), old.spec());
-    if qos::class(spec.view()) != qos::class(before) {
+    if qos::class(spec.view()) != qos::reported(old) {
         spec.invalid_as(
             pod.status().qos_class().text(),
             "Pod QOS Class may not change as a result of resizing",
@@ -74,6 +78,9 @@ fn pod_level(spec: PodSpecAt<'_>, old: ResourceRequirements<'_>) {
     let has_amounts =
         |resources: ResourceRequirements<'_>| SIDES.iter().any(|side| !side.of(resources).is_empty());
     if !has_amounts(resources.view()) && !has_amounts(old) {
+        if resources.is_set() != old.is_set() && spec.error_count() == 0 {
+            spec.forbidden(ONLY_CPU_AND_MEMORY);
+        }
         return;
     }
     if !resources.is_set() {
@@ -108,7 +115,7 @@ fn init_container(container: ContainerAt<'_>, old: Container<'_>) {
     if !differs_only_in_size(container.view(), old) {
         container.forbidden("only cpu and memory resources for init or sidecar containers are mutable");
     }
-    if container.json() == old.json() || container::is_sidecar(container.view()) {
+    if container.view().is_same(old) || container::is_sidecar(container.view()) {
         return;
     }
     for policy in container.resize_policy() {
@@ -125,7 +132,6 @@ fn differs_only_in_size(new: Container<'_>, old: Container<'_>) -> bool {
     has_same_others(new.resources(), old.resources())
         && new.resize_policy().is_same(old.resize_policy())
         && old.resources().claims().is_empty()
-        && new.resources().claims().is_empty()
 }
 
 /// Whether the amounts of all resources but CPU and memory are equal.

@@ -1,11 +1,13 @@
 //! Security contexts, the older annotations for them, and the operating system of a pod.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use super::container;
 use crate::checks::go;
-use crate::groups::core::volume;
+use crate::groups::core::{shown, volume};
 use crate::names;
+use crate::status::quote;
 use crate::views::corev1::{
     AppArmorProfileAt, PodSpecAt, SeccompProfileAt, SecurityContextAt, Sysctl,
     WindowsSecurityContextOptionsAt,
@@ -27,8 +29,8 @@ const IPC_SYSCTLS: &[&str] = &[
 ];
 const NOT_ON_LINUX: &str = "windows options cannot be set for a linux pod";
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
-const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
+pub(super) const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
+pub(super) const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
@@ -36,7 +38,7 @@ fn id(id: &Cursor<'_>) {
     id.between(0, i64::from(i32::MAX));
 }
 
-/// `securityContext` of a pod.
+/// `securityContext` of a pod, except `seLinuxChangePolicy`, whose values depend on a feature gate (the registry).
 pub(super) fn of_pod(spec: PodSpecAt<'_>) {
     let context = spec.security_context();
     id(&context.fs_group());
@@ -48,12 +50,11 @@ pub(super) fn of_pod(spec: PodSpecAt<'_>) {
         spec.share_process_namespace().reported_in(&context).invalid(why);
     }
     sysctls(spec, context.sysctls());
-    context.fs_group_change_policy().one_of(&["Always", "OnRootMismatch"]);
+    context.fs_group_change_policy().one_of_if_set(&["Always", "OnRootMismatch"]);
     seccomp(context.seccomp_profile());
     windows(context.windows_options());
     app_armor(context.app_armor_profile());
-    context.supplemental_groups_policy().one_of(&["Merge", "Strict"]);
-    context.se_linux_change_policy().one_of(&["Recursive"]);
+    context.supplemental_groups_policy().one_of_if_set(&["Merge", "Strict"]);
 }
 
 /// `securityContext` of a container.
@@ -61,13 +62,13 @@ pub(super) fn of_container(context: SecurityContextAt<'_>, host_users: bool) {
     id(&context.run_as_user());
     id(&context.run_as_group());
     let mount = context.proc_mount();
-    mount.one_of(&["Default", "Unmasked"]);
+    mount.one_of_if_set(&["Default", "Unmasked"]);
     if host_users && mount.text() == "Unmasked" {
         mount.invalid("`hostUsers` must be false to use `Unmasked`");
     }
     seccomp(context.seccomp_profile());
     if context.allow_privilege_escalation().view() == Some(false) {
-        let shown = || go::shown(context.json(), go::SECURITY_CONTEXT);
+        let shown = || go::shown(context.json(), shown::SECURITY_CONTEXT);
         if context.privileged().is_true() {
             context.invalid_as(
                 shown(),
@@ -109,7 +110,12 @@ fn sysctls(spec: PodSpecAt<'_>, sysctls: ListAt<'_, Sysctl<'_>>) {
         } else if !seen.insert(name.text()) {
             name.duplicate();
         }
-        let dotted = name.text().replace('/', ".");
+        // If the first separator is a slash, slashes and dots have swapped roles. A pattern counts up to its `*`.
+        let given = name.text().split('*').next().unwrap_or_default();
+        let dotted = match given.chars().find(|letter| matches!(letter, '.' | '/')) {
+            Some('/') => given.split('/').map(|part| part.replace('.', "/")).collect::<Vec<_>>().join("."),
+            _ => given.to_owned(),
+        };
         if spec.host_network().is_true() && dotted.starts_with("net.") {
             name.invalid("may not be specified when 'hostNetwork' is true");
         }
@@ -131,9 +137,10 @@ fn seccomp(profile: SeccompProfileAt<'_>) {
     match (type_.text() == "Localhost", file.is_set()) {
         (true, false) => file.required("must be set when seccomp type is Localhost"),
         (true, true) => volume::local_path(&file),
-        (false, true) => {
-            file.invalid_as(profile.json().clone(), "can only be set when seccomp type is Localhost")
-        }
+        (false, true) => file.invalid_as(
+            go::shown(profile.json(), shown::PROFILE),
+            "can only be set when seccomp type is Localhost",
+        ),
         (false, false) => {}
     }
 }
@@ -163,39 +170,54 @@ fn app_armor(profile: AppArmorProfileAt<'_>) {
 }
 
 fn windows(options: WindowsSecurityContextOptionsAt<'_>) {
-    options.gmsa_credential_spec_name().format(names::dns1123_subdomain);
+    options.gmsa_credential_spec_name().format_if_set(names::dns1123_subdomain);
     let credentials = options.gmsa_credential_spec();
     if credentials.is_set() && credentials.is_empty() {
         credentials.invalid("gmsaCredentialSpec cannot be an empty string");
     } else if credentials.len() > 64 * 1024 {
         credentials.invalid("gmsaCredentialSpec size must be under 64 KiB");
     }
-    let name = options.run_as_user_name();
-    if !name.is_set() {
-        return;
+    if options.run_as_user_name().is_set() {
+        windows_user(&options.run_as_user_name());
     }
+}
+
+/// `user` or `domain\user`
+fn windows_user(name: &Cursor<'_>) {
     let (domain, user) =
-        name.text().split_once('\\').map_or(("", name.text()), |(domain, user)| (domain, user));
-    let why = if name.is_empty() {
-        "runAsUserName cannot be an empty string"
+        name.text().split_once('\\').map_or((None, name.text()), |(domain, user)| (Some(domain), user));
+    if name.is_empty() {
+        return name.invalid("runAsUserName cannot be an empty string");
     } else if name.text().contains(|letter: char| letter.is_ascii_control()) {
-        "runAsUserName cannot contain control characters"
+        return name.invalid("runAsUserName cannot contain control characters");
     } else if user.contains('\\') {
-        "runAsUserName cannot contain more than one backslash"
-    } else if domain.len() >= 256 {
-        "runAsUserName's Domain length must be under 256 characters"
-    } else if user.is_empty() {
-        "runAsUserName's User cannot be empty"
-    } else if user.len() > 104 {
-        "runAsUserName's User length must not be longer than 104 characters"
-    } else if user.bytes().all(|letter| matches!(letter, b'.' | b' ')) {
-        "runAsUserName's User cannot contain only periods or spaces"
-    } else if user.contains(|letter: char| "\"/\\:;|=,+*?<>@[]".contains(letter)) {
-        "runAsUserName's User cannot contain the following characters: \"/\\:;|=,+*?<>@[]"
-    } else {
-        return;
-    };
-    name.invalid(why);
+        return name.invalid("runAsUserName cannot contain more than one backslash");
+    }
+    for (is_wrong, why) in [
+        (domain.is_some_and(|domain| domain.len() >= 256), "Domain length must be under 256 characters"),
+        (!domain.is_none_or(is_windows_domain), "Domain doesn't match the NetBios nor the DNS format"),
+        (user.is_empty(), "User cannot be empty"),
+        (user.len() > 104, "User length must not be longer than 104 characters"),
+        (
+            !user.is_empty() && user.trim_matches(['.', ' ']).is_empty(),
+            "User cannot contain only periods or spaces",
+        ),
+        (
+            user.contains(|letter: char| r#""/\:;|=,+*?<>@[]"#.contains(letter)),
+            r#"User cannot contain the following characters: "/\:;|=,+*?<>@[]"#,
+        ),
+    ] {
+        if is_wrong {
+            name.invalid(format!("runAsUserName's {why}"));
+        }
+    }
+}
+
+fn is_windows_domain(domain: &str) -> bool {
+    let is_netbios = (1..=15).contains(&domain.chars().count())
+        && !domain.starts_with('.')
+        && !domain.contains(|letter: char| r#"/:*?"<>|"#.contains(letter));
+    is_netbios || domain.to_ascii_lowercase().split('.').all(|label| names::dns1123_label(label).is_empty())
 }
 
 /// Windows host process containers: either all or none, and only on the host's network.
@@ -269,17 +291,20 @@ fn linux_only_fields(spec: PodSpecAt<'_>) {
     forbid(&[
         *context.app_armor_profile(),
         *context.se_linux_options(),
+        *spec.host_users(),
+        *spec.host_pid(),
+        *spec.host_ipc(),
         *context.seccomp_profile(),
         *context.fs_group(),
         *context.fs_group_change_policy(),
         *context.sysctls(),
+        *spec.share_process_namespace(),
         *context.run_as_user(),
         *context.run_as_group(),
         *context.supplemental_groups(),
         *context.supplemental_groups_policy(),
         *context.se_linux_change_policy(),
     ]);
-    forbid(&[*spec.host_users(), *spec.host_pid(), *spec.host_ipc(), *spec.share_process_namespace()]);
     for context in container::all_of(spec).map(|container| container.security_context()) {
         forbid(&[
             *context.app_armor_profile(),
@@ -298,32 +323,25 @@ fn linux_only_fields(spec: PodSpecAt<'_>) {
 
 /// Seccomp and AppArmor profiles in annotations, which are older than the fields.
 pub(super) fn annotations(annotations: TextMapAt<'_>, spec: PodSpecAt<'_>) {
+    let containers: LazyCell<BTreeSet<&str>, _> =
+        LazyCell::new(|| container::all_of(spec).map(|container| container.name().text()).collect());
     for (name, at) in annotations.entries() {
         if name == SECCOMP_OF_POD || name.starts_with(SECCOMP_OF_CONTAINER) {
             let at = at.reported_as(&annotations, name);
             match at.text().strip_prefix("localhost/") {
-                Some(path) if path.starts_with('/') => at.invalid_as(path, "must be a relative path"),
-                Some(path) if path.split('/').any(|step| step == "..") => {
-                    at.invalid_as(path, "must not contain '..'")
-                }
-                Some(_) => {}
+                Some(path) => volume::local_path(&at.with(&path.into())),
                 None if matches!(at.text(), "runtime/default" | "docker/default" | "unconfined") => {}
                 None => at.invalid("must be a valid seccomp profile"),
             }
         }
         if let Some(container) = name.strip_prefix(APP_ARMOR) {
-            let view = spec.view();
-            let names = view.containers().iter().chain(view.init_containers()).map(|one| one.name());
-            if !names
-                .chain(view.ephemeral_containers().iter().map(|one| one.name()))
-                .any(|name| name == container)
-            {
+            if !containers.contains(container) {
                 at.invalid_as(container, "container not found");
             }
             if !matches!(at.text(), "" | "runtime/default" | "unconfined")
                 && !at.text().starts_with("localhost/")
             {
-                at.invalid(format!("invalid AppArmor profile name: {:?}", at.text()));
+                at.invalid(format!("invalid AppArmor profile name: {}", quote(at.text())));
             }
         }
     }
@@ -364,7 +382,7 @@ fn same_profile(given: &str, type_: &Cursor<'_>, file: &Cursor<'_>, what: &str) 
     };
     if !same_type {
         type_.forbidden(format!("{what} type in annotation and field must match"));
-    } else if given.strip_prefix("localhost/").is_some_and(|given| given != file.text()) {
+    } else if type_.text() == "Localhost" && given.strip_prefix("localhost/") != file.json().as_str() {
         file.forbidden(format!("{what} profile in annotation and field must match"));
     }
 }

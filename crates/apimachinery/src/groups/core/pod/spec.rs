@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::MIRROR;
 use super::{container, placement, security};
-use crate::checks::{ip, labels};
-use crate::groups::core::{resources, volume};
-use crate::quantity::Quantity;
-use crate::views::corev1::{ContainerAt, PodDNSConfigAt, PodResourceClaim, PodSpecAt, Volume};
+use crate::amounts::{self, Side};
+use crate::checks::{go, ip, labels};
+use crate::groups::core::{json_annotation, resources, shown, volume};
+use crate::names;
+use crate::status::WHOLE_OBJECT;
+use crate::views::corev1::{PodDNSConfigAt, PodResourceClaim, PodSpecAt, Toleration, Volume};
 use crate::views::metav1::ObjectMetaAt;
-use crate::views::{ListAt, TextMapAt};
-use crate::{Object, Value, names};
+use crate::views::{ListAt, TextMapAt, View};
 
 /// What the rules of containers need to know about their pod.
 pub(super) struct PodContext<'a> {
@@ -19,8 +20,7 @@ pub(super) struct PodContext<'a> {
     pub(super) claims: BTreeSet<&'a str>,
     pub(super) grace_period_s: Option<i64>,
     pub(super) restart_policy: &'a str,
-    /// `linux`, `windows` or empty
-    pub(super) os: &'a str,
+    pub(super) os: Option<&'a str>,
     /// The containers use the host's user namespace.
     pub(super) host_users: bool,
 }
@@ -33,7 +33,7 @@ pub(crate) fn validate(spec: PodSpecAt<'_>, metadata: Option<ObjectMetaAt<'_>>) 
         claims: resource_claims(spec.resource_claims(), metadata),
         grace_period_s,
         restart_policy: spec.restart_policy().text(),
-        os: spec.os().name().text(),
+        os: spec.os().view().option().map(|os| os.name()),
         host_users: spec.host_users().view() != Some(false),
     };
     container::validate_all(spec, &pod);
@@ -66,11 +66,9 @@ pub(crate) fn validate(spec: PodSpecAt<'_>, metadata: Option<ObjectMetaAt<'_>>) 
     hostname_override(spec);
     spec.service_account_name().format(names::dns1123_subdomain);
     spec.node_name().format(names::dns1123_subdomain);
+    spec.active_deadline_seconds().between(1, i64::from(i32::MAX));
     spec.hostname().format(names::dns1123_label);
     spec.subdomain().format(names::dns1123_label);
-    spec.priority_class_name().format(names::dns1123_subdomain);
-    spec.runtime_class_name().format(names::dns1123_subdomain);
-    spec.active_deadline_seconds().between(1, i64::from(i32::MAX));
     placement::tolerations(spec.tolerations());
     for alias in spec.host_aliases() {
         ip::address(&alias.ip());
@@ -78,9 +76,19 @@ pub(crate) fn validate(spec: PodSpecAt<'_>, metadata: Option<ObjectMetaAt<'_>>) 
             name.format_even_empty(names::dns1123_subdomain);
         }
     }
-    spec.preemption_policy().one_of(&["PreemptLowerPriority", "Never"]);
-    resources::limits_only(spec.overhead());
+    spec.priority_class_name().format(names::dns1123_subdomain);
+    spec.runtime_class_name().format_if_set(names::dns1123_subdomain);
+    if spec.preemption_policy().is_set() {
+        spec.preemption_policy().require_one_of(&["PreemptLowerPriority", "Never"]);
+    }
+    resources::overhead(&spec.overhead(), spec.overhead());
     security::operating_system(spec);
+    let group = spec.scheduling_group().pod_group_name();
+    if spec.scheduling_group().is_set() && !group.is_set() {
+        group.invalid("must specify one of: `podGroupName`");
+    }
+    group.format_if_set(names::dns1123_subdomain);
+    container::file_variables(spec);
 }
 
 /// Checks annotations with a meaning to the server.
@@ -92,16 +100,14 @@ pub(crate) fn annotations(annotations: TextMapAt<'_>, spec: PodSpecAt<'_>) {
         mirror.invalid("must set spec.nodeName if mirror pod annotation is set");
     }
     let text = annotations.key(TOLERATIONS).text();
-    match serde_json::from_str::<Option<Vec<Object>>>(text) {
-        _ if text.is_empty() => {}
-        Ok(list) => {
-            let list = Value::from(list.unwrap_or_default());
-            placement::tolerations(annotations.child(TOLERATIONS).with(&list).typed());
+    if !text.is_empty() {
+        match json_annotation::list::<Toleration<'_>>(text, "core.Toleration") {
+            Ok(list) => placement::tolerations(annotations.child(TOLERATIONS).with(&list).typed()),
+            Err(why) => annotations.invalid_as(TOLERATIONS, why),
         }
-        Err(error) => annotations.invalid_as(TOLERATIONS, error.to_string()),
     }
     let cost = annotations.key(DELETION_COST);
-    let plain = |text: &str| text.parse::<i32>().is_ok_and(|cost| cost.to_string() == text);
+    let plain = |text: &str| text == "0" || !text.starts_with(['+', '0']) && text.parse::<i32>().is_ok();
     if cost.is_set() && !plain(cost.text()) {
         cost.invalid("must be a 32bit integer");
     }
@@ -120,10 +126,7 @@ fn volumes<'v>(spec: PodSpecAt<'v>, metadata: Option<ObjectMetaAt<'_>>) -> BTree
         .collect();
     for volume in list {
         let errors_before = volume.error_count();
-        volume::one_source(volume);
-        if metadata.is_some() && volume.image().is_set() {
-            volume.image().reference().require("");
-        }
+        volume::one_source(volume, metadata.map(|_| pod_name));
         let name = volume.name();
         name.require_format(names::dns1123_label);
         if valid.contains_key(name.text()) {
@@ -144,31 +147,30 @@ fn resource_claims<'v>(
     claims: ListAt<'v, PodResourceClaim<'v>>,
     metadata: Option<ObjectMetaAt<'_>>,
 ) -> BTreeSet<&'v str> {
+    let is_mirror = metadata.is_some_and(|metadata| metadata.annotations().key(MIRROR).is_set());
     let mut seen = BTreeSet::new();
     for claim in claims {
-        if metadata.is_some_and(|metadata| metadata.annotations().key(MIRROR).is_set()) {
-            claims.forbidden("static pods do not support resource claims");
-            break;
-        }
         let name = claim.name();
-        name.require_format(names::dns1123_label);
-        if !name.is_empty() && !seen.insert(name.text()) {
+        let is_repeated = !name.is_empty() && !seen.insert(name.text());
+        if is_mirror {
+            claim.root().child(WHOLE_OBJECT).forbidden("static pods do not support resource claims");
+            continue;
+        }
+        if is_repeated {
             name.duplicate();
+        } else {
+            name.require_format(names::dns1123_label);
         }
         let (direct, template) = (claim.resource_claim_name(), claim.resource_claim_template_name());
-        match (direct.is_set(), template.is_set()) {
-            (true, true) => {
-                claim.invalid(
-                    "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified",
-                );
-            }
-            (false, false) => {
-                claim.invalid("must specify one of: `resourceClaimName`, `resourceClaimTemplateName`");
-            }
-            _ => {}
+        if direct.is_set() == template.is_set() {
+            let why = match direct.is_set() {
+                true => "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified",
+                false => "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
+            };
+            claim.invalid_as(go::shown(claim.json(), shown::POD_RESOURCE_CLAIM), why);
         }
-        direct.format(names::dns1123_subdomain);
-        template.format(names::dns1123_subdomain);
+        direct.format_if_set(names::dns1123_subdomain);
+        template.format_if_set(names::dns1123_subdomain);
     }
     seen
 }
@@ -179,47 +181,39 @@ fn pod_resources(spec: PodSpecAt<'_>, pod: &PodContext<'_>) {
     if !whole.is_set() {
         return;
     }
-    if pod.os == "windows" {
+    if pod.os == Some("windows") {
         whole.forbidden("may not be set for a windows pod");
         return;
     }
     whole.claims().forbid_if_set("claims may not be set for Resources at pod-level");
     resources::requirements(whole, resources::Owner::Pod, &pod.claims);
-    let requests = whole.requests();
-    for (resource, request) in requests.entries() {
-        let asked = aggregate_request(spec, resource);
-        if request.quantity().is_some_and(|request| asked > request) {
-            request
-                .invalid(format!("must be greater than or equal to aggregate container requests of {asked}"));
-        }
-    }
-    for container in spec.containers() {
-        for (resource, limit) in container.resources().limits().entries() {
-            if let (Some(of_pod), Some(given)) = (whole.limits().key(resource).quantity(), limit.quantity())
-                && given > of_pod
+    for (side, own) in [(Side::Requests, whole.requests()), (Side::Limits, whole.limits())] {
+        let totals = amounts::of_containers(spec.view(), side);
+        // Containers may overcommit the pod's limits, except those of huge pages.
+        let counts = |resource: &str| matches!(side, Side::Requests) || resources::is_huge_pages(resource);
+        for (resource, amount) in own.entries().filter(|(resource, _)| counts(resource)) {
+            if let Some(total) =
+                totals.get(resource).filter(|total| amount.quantity().is_some_and(|own| *total > own))
             {
-                limit.invalid(format!("must be less than or equal to pod limits of {of_pod}"));
+                amount.invalid(format!(
+                    "must be greater than or equal to aggregate container {} of {total}",
+                    side.name()
+                ));
             }
         }
     }
-}
-
-/// The highest total request of all containers that run at the same time.
-fn aggregate_request(spec: PodSpecAt<'_>, resource: &str) -> Quantity {
-    let of = |container: ContainerAt<'_>| {
-        container.resources().requests().key(resource).quantity().unwrap_or_default()
-    };
-    let regular = spec.containers().iter().map(of).sum::<Quantity>();
-    let (mut sidecars, mut start) = (Quantity::ZERO, Quantity::ZERO);
-    for container in spec.init_containers() {
-        if container.restart_policy().text() == "Always" {
-            sidecars += of(container);
-            start = start.max(sidecars);
-        } else {
-            start = start.max(sidecars + of(container));
+    for container in spec.containers().reported_in(&whole) {
+        for (resource, limit) in container.resources().limits().reported_at(&container).entries() {
+            if let (Some(of_pod), Some(given)) = (whole.limits().key(resource).quantity(), limit.quantity())
+                && given > of_pod
+            {
+                // Upstream's path: `spec.resources.containers[0][cpu].limits`
+                limit
+                    .reported_as(&limit, "limits")
+                    .invalid(format!("must be less than or equal to pod limits of {of_pod}"));
+            }
         }
     }
-    start.max(regular + sidecars)
 }
 
 /// On the host's network, a container port must equal its host port.
@@ -274,11 +268,9 @@ fn hostname_override(spec: PodSpecAt<'_>) {
     }
     if spec.set_hostname_as_fqdn().is_true() {
         name.forbidden("may not be specified when setHostnameAsFQDN is true");
-        return;
     }
     if spec.host_network().is_true() {
         name.forbidden("may not be specified when hostNetwork is true");
-        return;
     }
     name.max_bytes(64);
     name.format_even_empty(names::dns1123_subdomain);

@@ -1,9 +1,10 @@
 //! The status of a pod, as kubelets, schedulers and controllers write it. Source: upstream `ValidatePodStatusUpdate`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{spec, update};
-use crate::checks::ip;
+use crate::checks::{go, ip};
+use crate::groups::core::shown;
 use crate::names;
 use crate::views::corev1::{
     Container, ContainerRestartRule, ContainerStatus, LinuxContainerUserAt, Pod, PodAt,
@@ -41,15 +42,22 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
         status.init_container_statuses(),
         status.ephemeral_container_statuses(),
     );
-    stay_terminated(regular, before.container_statuses(), |name, code| {
-        restarts(spec, named(spec.containers(), name), code)
-    });
-    stay_terminated(init, before.init_container_statuses(), |name, code| {
-        restarts(spec, named(spec.init_containers(), name), code)
-    });
+    let (containers, init_containers) = (by_name(spec.containers()), by_name(spec.init_containers()));
+    let mut rules =
+        spec.init_containers().iter().chain(spec.containers()).flat_map(|one| one.restart_policy_rules());
+    if !rules.any(|rule| rule.action() == "RestartAllContainers") {
+        stay_terminated(regular, before.container_statuses(), |name, code| {
+            containers.get(name).is_some_and(|container| restarts(spec, *container, code))
+        });
+        stay_terminated(init, before.init_container_statuses(), |name, code| {
+            init_containers.get(name).is_some_and(|container| restarts(spec, *container, code))
+        });
+    }
     stay_terminated(ephemeral, before.ephemeral_container_statuses(), |_, _| false);
     claims(status.resource_claim_statuses(), spec);
-    extended_claim(status.extended_resource_claim_status(), spec);
+    extended_claim(status.extended_resource_claim_status(), |name| {
+        containers.get(name).or(init_containers.get(name)).copied()
+    });
     addresses(&status.pod_ips(), status.pod_ips().iter());
     let hosts = status.host_ips();
     if let Some(first) = hosts.iter().next().filter(|first| first.ip().text() != status.host_ip().text()) {
@@ -57,10 +65,10 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     }
     addresses(&hosts, hosts.iter().map(|host| host.cast()));
     [regular, init, ephemeral].into_iter().flatten().for_each(|one| user(one.user().linux(), spec));
-    for (statuses, containers) in [(regular, spec.containers()), (init, spec.init_containers())] {
+    for (statuses, containers) in [(regular, &containers), (init, &init_containers)] {
         for one in statuses {
             for resource in one.allocated_resources_status() {
-                health(resource, named(containers, one.name().text()));
+                health(resource, containers.get(one.name().text()).copied());
             }
         }
     }
@@ -71,8 +79,8 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     }
 }
 
-fn named<'a>(containers: List<'a, Container<'a>>, name: &str) -> Option<Container<'a>> {
-    containers.iter().find(|container| container.name() == name)
+fn by_name<'a>(containers: List<'a, Container<'a>>) -> BTreeMap<&'a str, Container<'a>> {
+    containers.iter().map(|container| (container.name(), container)).collect()
 }
 
 fn generation(observed: At<'_, i64>) {
@@ -87,25 +95,18 @@ fn stay_terminated(
     old: List<'_, ContainerStatus<'_>>,
     restarts: impl Fn(&str, i64) -> bool,
 ) {
+    let alive = statuses.view().iter().filter(|now| !now.state().terminated().is_set());
+    let alive: BTreeSet<&str> = alive.map(|now| now.name()).collect();
     for (index, before) in old.iter().enumerate() {
         let Some(ended) = before.state().terminated().option() else { continue };
-        let now = statuses.view().iter().find(|now| now.name() == before.name());
-        if now.is_some_and(|now| !now.state().terminated().is_set())
-            && !restarts(before.name(), ended.exit_code())
-        {
+        if alive.contains(before.name()) && !restarts(before.name(), ended.exit_code()) {
             statuses.item(index).state().forbidden("may not be transitioned to non-terminated state");
         }
     }
 }
 
-/// Whether the rules of any container, the container's policy or that of the pod start it again.
-fn restarts(spec: PodSpec<'_>, container: Option<Container<'_>>, exit_code: i64) -> bool {
-    let mut rules =
-        spec.init_containers().iter().chain(spec.containers()).flat_map(|one| one.restart_policy_rules());
-    if rules.any(|rule| rule.action() == "RestartAllContainers") {
-        return true;
-    }
-    let Some(container) = container else { return false };
+/// Whether the container's rules, its policy or that of the pod start it again.
+fn restarts(spec: PodSpec<'_>, container: Container<'_>, exit_code: i64) -> bool {
     let matches = |rule: ContainerRestartRule<'_>| {
         let is_listed = rule.exit_codes().values().iter().any(|code| code == exit_code);
         rule.exit_codes().operator() == if is_listed { "In" } else { "NotIn" }
@@ -119,23 +120,25 @@ fn restarts(spec: PodSpec<'_>, container: Option<Container<'_>>, exit_code: i64)
 }
 
 fn claims(statuses: ListAt<'_, PodResourceClaimStatus<'_>>, spec: PodSpec<'_>) {
+    let known: BTreeSet<&str> = spec.resource_claims().iter().map(|claim| claim.name()).collect();
     let mut seen = BTreeSet::new();
     for status in statuses {
         let (name, claim) = (status.name(), status.resource_claim_name());
-        if spec.resource_claims().iter().all(|claim| claim.name() != name.text()) {
+        if !known.contains(name.text()) {
             name.invalid("must match the name of an entry in `spec.resourceClaims`");
         }
         if !seen.insert(name.text()) {
             name.duplicate();
         }
-        if claim.is_set() {
-            claim.format_even_empty(names::dns1123_subdomain);
-        }
+        claim.format_if_set(names::dns1123_subdomain);
     }
 }
 
 /// The claim that the scheduler creates for extended resources.
-fn extended_claim(status: PodExtendedResourceClaimStatusAt<'_>, spec: PodSpec<'_>) {
+fn extended_claim<'a>(
+    status: PodExtendedResourceClaimStatusAt<'_>,
+    named: impl Fn(&str) -> Option<Container<'a>>,
+) {
     if !status.is_set() {
         return;
     }
@@ -145,7 +148,7 @@ fn extended_claim(status: PodExtendedResourceClaimStatusAt<'_>, spec: PodSpec<'_
     for mapping in mappings {
         let fields = [mapping.container_name(), mapping.resource_name(), mapping.request_name()];
         let [container, resource, request] = fields;
-        match named(spec.containers(), container.text()).or(named(spec.init_containers(), container.text())) {
+        match named(container.text()) {
             None => container.invalid("must match the name of an entry in spec.initContainers.name or spec.containers.name"),
             Some(found) if !found.resources().requests().contains_key(resource.text()) => resource.invalid(
                 "must match the extended resource name of an entry in spec.initContainers.resources.requests or \
@@ -165,11 +168,22 @@ fn addresses<'a>(list: &Cursor<'_>, entries: impl Iterator<Item = PodIPAt<'a>>) 
     let mut found = Vec::new();
     for entry in entries {
         ip::address(&entry.ip().reported_at(&entry));
-        found.extend(ip::of(entry.ip().text()));
+        found.push(ip::of(entry.ip().text()).map(|address| address.to_canonical()).ok_or(entry.ip().text()));
     }
-    if list.len() > 1 && (found.len() < list.len() || !ip::one_of_each_family(&found)) {
-        list.invalid("may specify no more than one IP for each IP family");
+    if found.len() < 2 {
+        return;
     }
+    match found.into_iter().collect::<Result<Vec<_>, _>>() {
+        Ok(found) if ip::one_of_each_family(&found) => return,
+        Ok(_) => {}
+        Err(text) => {
+            list.internal(format!("failed to check for dual stack with error:invalid IP address: {text}"))
+        }
+    }
+    list.invalid_as(
+        go::shown(list.json(), shown::POD_IP),
+        "may specify no more than one IP for each IP family",
+    );
 }
 
 fn user(linux: LinuxContainerUserAt<'_>, spec: PodSpec<'_>) {

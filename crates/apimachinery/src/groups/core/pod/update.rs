@@ -1,11 +1,12 @@
 //! What may change in a pod that exists.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::MIRROR;
-use super::placement;
 use super::security::APP_ARMOR;
+use crate::checks::go;
 use crate::equality;
+use crate::groups::core::shown;
 use crate::views::corev1::{Pod, PodAt, PodSpec, PodSpecAt, PodSpecMut, Toleration};
 use crate::views::{Fill, View, ViewMut};
 
@@ -25,21 +26,19 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
             return;
         }
     }
-    deadline(spec, old);
-    kept_tolerations(spec, old);
-    for gate in spec.scheduling_gates() {
-        let name = gate.name();
-        if old.scheduling_gates().iter().all(|known| known.name() != name.text()) {
-            name.forbidden(format!(
-                "only deletion is allowed, but found new scheduling gate '{}'",
-                name.text()
-            ));
-        }
+    if !deadline(spec, old) {
+        return;
     }
-    let changed = changes(spec, old);
-    if !changed.is_empty() {
-        let list = changed.iter().map(|name| format!("spec.{name}")).collect::<Vec<_>>().join(", ");
-        spec.forbidden(format!("pod updates may not change fields other than {CHANGEABLE}\nchanged: {list}"));
+    kept_tolerations(spec, old);
+    let gates: BTreeSet<&str> = old.scheduling_gates().iter().map(|gate| gate.name()).collect();
+    let sent: BTreeMap<_, _> =
+        spec.scheduling_gates().iter().map(|gate| (gate.name().text(), gate)).collect();
+    for (name, gate) in sent.into_iter().filter(|(name, _)| !gates.contains(name)) {
+        gate.name().forbidden(format!("only deletion is allowed, but found new scheduling gate '{name}'"));
+    }
+    let changes = changes(spec, old);
+    if !changes.is_empty() {
+        spec.forbidden(format!("pod updates may not change fields other than {CHANGEABLE}\n{changes}"));
     }
 }
 
@@ -63,7 +62,7 @@ pub(super) fn fixed_annotations(pod: PodAt<'_>, old: Pod<'_>) {
 }
 
 /// The fields that differ although they must not.
-fn changes(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> Vec<String> {
+fn changes(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> String {
     // Undo the allowed changes in a copy.
     let mut rest = spec.json().clone();
     let mut undone = PodSpecMut::of(&mut rest);
@@ -84,15 +83,15 @@ fn changes(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> Vec<String> {
     if !old.scheduling_gates().is_empty() {
         only_narrowed(spec, old);
         undone.node_selector().copy_from(old.node_selector());
-        undone.affinity().node_affinity().copy_from(old.affinity().node_affinity());
-        if undone.view().affinity().is_same(old.affinity()) {
-            undone.affinity().copy_from(old.affinity());
+        let (nodes, known) = (spec.affinity().node_affinity().view(), old.affinity().node_affinity());
+        if nodes.is_set() != known.is_set() || !nodes.is_same(known) {
+            undone.affinity().node_affinity().copy_from(known);
+            if undone.view().affinity().is_same(old.affinity()) {
+                undone.affinity().copy_from(old.affinity());
+            }
         }
     }
-    equality::changed_fields(&PodSpec::schema_kind(), &rest, old.json())
-        .into_iter()
-        .map(str::to_owned)
-        .collect()
+    equality::describe_changes("spec.", PodSpec::of(&rest), old)
 }
 
 /// While a pod has scheduling gates, the set of nodes that it may go to can shrink.
@@ -112,7 +111,10 @@ fn only_narrowed(spec: PodSpecAt<'_>, old: PodSpec<'_>) {
         .required_during_scheduling_ignored_during_execution()
         .node_selector_terms();
     if !before.is_empty() && before.len() != terms.len() {
-        return terms.invalid("no additions/deletions to non-empty NodeSelectorTerms list are allowed");
+        return terms.invalid_as(
+            go::shown(terms.json(), shown::NODE_TERM),
+            "no additions/deletions to non-empty NodeSelectorTerms list are allowed",
+        );
     }
     for (term, before) in terms.iter().zip(before) {
         let (expressions, fields) = (before.match_expressions(), before.match_fields());
@@ -121,22 +123,31 @@ fn only_narrowed(spec: PodSpecAt<'_>, old: PodSpec<'_>) {
         // An empty term matches no node, so any addition widens it.
         let was_empty = expressions.is_empty() && fields.is_empty();
         if !extends || was_empty && term.json() != before.json() {
-            term.invalid("only additions are allowed (no mutations or deletions)");
+            term.invalid_as(
+                go::shown(term.json(), shown::NODE_TERM),
+                "only additions are allowed (no mutations or deletions)",
+            );
         }
     }
 }
 
-fn deadline(spec: PodSpecAt<'_>, old: PodSpec<'_>) {
+/// Returns false after an error that upstream reports without looking further.
+fn deadline(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> bool {
     let deadline = spec.active_deadline_seconds();
     match (deadline.number(), old.active_deadline_seconds()) {
         (Some(new), _) if !(0..=i64::from(i32::MAX)).contains(&new) => {
             deadline.between(0, i64::from(i32::MAX));
+            false
         }
         (Some(new), Some(old)) if new > old => {
-            deadline.invalid("must be less than or equal to previous value")
+            deadline.invalid("must be less than or equal to previous value");
+            false
         }
-        (None, Some(_)) => deadline.invalid("must not update from a positive integer to nil value"),
-        _ => {}
+        (None, Some(_)) => {
+            deadline.invalid("must not update from a positive integer to nil value");
+            true
+        }
+        _ => true,
     }
 }
 
@@ -148,5 +159,4 @@ fn kept_tolerations(spec: PodSpecAt<'_>, old: PodSpec<'_>) {
     if old.tolerations().iter().any(|toleration| !kept.contains(&identity(toleration))) {
         spec.tolerations().forbidden("existing toleration can not be modified except its tolerationSeconds");
     }
-    placement::tolerations(spec.tolerations());
 }

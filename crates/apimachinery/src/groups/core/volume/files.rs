@@ -139,6 +139,11 @@ fn trust_bundle(bundle: ClusterTrustBundleProjectionAt<'_>) {
         (true, true) => bundle.invalid("only one of name and signerName may be used"),
         (true, false) => {
             name.require("must be a valid object name");
+            // The name of a bundle with a signer begins with the signer's name and a colon.
+            let own = name.text().rsplit(':').next().unwrap_or_default();
+            for why in names::dns1123_subdomain(own) {
+                name.invalid(format!("not a valid clustertrustbundlename: {why}"));
+            }
             if bundle.label_selector().is_set() {
                 bundle.label_selector().invalid("labelSelector must be unset if name is specified");
             }
@@ -156,7 +161,15 @@ fn trust_bundle(bundle: ClusterTrustBundleProjectionAt<'_>) {
 
 fn pod_certificate(certificate: PodCertificateProjectionAt<'_>) {
     signer_name(&certificate.signer_name());
-    certificate.key_type().require_one_of(&[
+    let annotations = certificate.user_annotations();
+    for (key, _) in annotations.entries() {
+        if !key.contains('/') {
+            annotations
+                .invalid_as(key.to_lowercase(), "must be a domain-prefixed key (such as \"acme.io/foo\")");
+        }
+    }
+    labels::annotations(annotations);
+    certificate.key_type().one_of_even_empty(&[
         "RSA3072",
         "RSA4096",
         "ECDSAP256",
@@ -167,6 +180,11 @@ fn pod_certificate(certificate: PodCertificateProjectionAt<'_>) {
     let lifetime = certificate.max_expiration_seconds();
     if lifetime.number().is_some_and(|seconds| seconds < 3600) {
         lifetime.invalid("if provided, maxExpirationSeconds must be >= 3600");
+    }
+    let domain = certificate.signer_name().text().split('/').next().unwrap_or_default();
+    let days_max = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") { 1 } else { 91 };
+    if lifetime.int() > days_max * 86_400 {
+        lifetime.invalid(format!("if provided, maxExpirationSeconds must be <= {}", days_max * 86_400));
     }
     let paths =
         [certificate.credential_bundle_path(), certificate.key_path(), certificate.certificate_chain_path()];

@@ -1,5 +1,9 @@
 //! Volume sources that are disks or file systems.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use super::require_all;
 use crate::checks::labels;
 use crate::groups::core::{persistent_volume_claim, volume};
@@ -8,8 +12,9 @@ use crate::views::corev1::{
     AWSElasticBlockStoreVolumeSourceAt, AzureDiskVolumeSourceAt, AzureFileVolumeSourceAt, CSIVolumeSourceAt,
     EmptyDirVolumeSourceAt, EphemeralVolumeSourceAt, FCVolumeSourceAt, FlexVolumeSourceAt,
     FlockerVolumeSourceAt, GCEPersistentDiskVolumeSourceAt, GitRepoVolumeSourceAt, GlusterfsVolumeSourceAt,
-    HostPathVolumeSourceAt, ISCSIVolumeSourceAt, LocalObjectReferenceAt, NFSVolumeSourceAt,
-    QuobyteVolumeSourceAt, RBDVolumeSourceAt, ScaleIOVolumeSourceAt, StorageOSVolumeSourceAt,
+    HostPathVolumeSourceAt, ISCSIVolumeSource, ISCSIVolumeSourceAt, LocalObjectReferenceAt,
+    NFSVolumeSourceAt, QuobyteVolumeSourceAt, RBDVolumeSourceAt, ScaleIOVolumeSourceAt,
+    StorageOSVolumeSourceAt,
 };
 use crate::views::{At, Cursor};
 
@@ -31,9 +36,10 @@ pub(super) fn host_path(host: HostPathVolumeSourceAt<'_>) {
         "FileOrCreate",
         "Socket",
     ];
-    host.path().require("");
-    volume::no_backsteps(&host.path());
-    host.type_().one_of(TYPES);
+    if host.path().require("") {
+        volume::no_backsteps(&host.path());
+        host.type_().one_of(TYPES);
+    }
 }
 
 pub(super) fn git_repo(repository: GitRepoVolumeSourceAt<'_>) {
@@ -82,35 +88,26 @@ pub(super) fn nfs(share: NFSVolumeSourceAt<'_>) {
 }
 
 /// Names in iSCSI's formats: `iqn.2001-04.com.example:disk`, `eui.` with 16 digits, `naa.` with 32.
-fn is_iscsi_name(name: &str) -> bool {
-    let letters = |text: &str, length: usize| {
-        text.len() == length && text.bytes().all(|letter| letter.is_ascii_alphanumeric())
-    };
-    if let Some(rest) = name.strip_prefix("iqn.") {
-        let date = rest.get(..8).is_some_and(|date| {
-            let shape = date.bytes().enumerate();
-            shape.into_iter().all(|(index, byte)| match index {
-                4 => byte == b'-',
-                7 => byte == b'.',
-                _ => byte.is_ascii_digit(),
-            })
-        });
-        let (authority, rest) = rest.get(8..).and_then(|rest| rest.split_once(':')).unwrap_or_default();
-        return date
-            && !authority.is_empty()
-            && authority.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
-            && !rest.is_empty()
-            && !rest.contains(|byte: char| byte.is_whitespace() || ",;*&$|^".contains(byte));
-    }
-    name.strip_prefix("eui.").is_some_and(|rest| letters(rest, 16))
-        || name.strip_prefix("naa.").is_some_and(|rest| letters(rest, 32))
+static ISCSI_NAME: LazyLock<Regex> = LazyLock::new(|| {
+    let qualified = r"(?:(?s:iqn.*))?iqn\.[0-9]{4}-[0-9]{2}\.[-.[:alnum:]]+:[^,;*&$|\t\n\f\r ]+";
+    Regex::new(&format!("^(?:{qualified}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$"))
+        .expect("is a valid pattern")
+});
+
+/// The kubelet names the interface of an initiator after the volume and the portal. Returns why that is too long.
+pub(super) fn long_iscsi_interface(disk: ISCSIVolumeSource<'_>, volume_name: &str) -> Option<&'static str> {
+    (disk.initiator_name().is_some() && volume_name.len() + 1 + disk.target_portal().len() > 64).then_some(
+        "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is \
+         specified.",
+    )
 }
 
-pub(super) fn iscsi(disk: ISCSIVolumeSourceAt<'_>) {
+/// `unknown_format` is the error for a name that begins like none of the formats.
+pub(super) fn iscsi(disk: ISCSIVolumeSourceAt<'_>, unknown_format: &str) {
     let name = |at: &Cursor<'_>| {
         if !["iqn", "eui", "naa"].iter().any(|prefix| at.text().starts_with(prefix)) {
-            at.invalid("must be valid format starting with iqn, eui, or naa");
-        } else if !is_iscsi_name(at.text()) {
+            at.invalid(unknown_format);
+        } else if !ISCSI_NAME.is_match(at.text()) {
             at.invalid("must be valid format");
         }
     };
@@ -147,11 +144,23 @@ pub(super) fn local_secret(secret: LocalObjectReferenceAt<'_>) {
 
 pub(super) fn quobyte(disk: QuobyteVolumeSourceAt<'_>) {
     const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
-    disk.volume().require("");
     let registry = disk.registry();
-    if registry.require(PAIRS) && registry.text().split(',').any(|pair| !pair.contains(':')) {
+    if registry.is_empty() {
+        registry.required(PAIRS);
+    } else if disk.tenant().len() > 64 {
+        disk.tenant().required("must be a UUID and may not exceed a length of 64 characters");
+    } else if !registry.text().split(',').all(is_host_and_port) {
         registry.invalid(PAIRS);
     }
+    disk.volume().require("");
+}
+
+/// `host:port` or `[host]:port`. Both parts may be empty.
+fn is_host_and_port(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_plain = |part: &str| !part.contains(['[', ']']);
+    is_plain(port) && bracketed.map_or(is_plain(host) && !host.contains(':'), is_plain)
 }
 
 pub(super) fn fibre_channel(disk: FCVolumeSourceAt<'_>) {
@@ -182,9 +191,9 @@ pub(super) fn flex_volume(disk: FlexVolumeSourceAt<'_>) {
 
 pub(super) fn azure_disk(disk: AzureDiskVolumeSourceAt<'_>) {
     require_all(&[&disk.disk_name(), &disk.disk_uri()]);
-    disk.caching_mode().one_of(&["None", "ReadOnly", "ReadWrite"]);
+    disk.caching_mode().one_of_if_set(&["None", "ReadOnly", "ReadWrite"]);
     let (kind, uri) = (disk.kind(), disk.disk_uri());
-    kind.one_of(&["Dedicated", "Managed", "Shared"]);
+    kind.one_of_if_set(&["Dedicated", "Managed", "Shared"]);
     let (prefix, form) = match kind.text() {
         "Managed" => (
             "/subscriptions/",
@@ -206,22 +215,26 @@ pub(super) fn storage_os(disk: StorageOSVolumeSourceAt<'_>) {
 pub(super) fn csi(volume: CSIVolumeSourceAt<'_>) {
     volume::driver_name(&volume.driver());
     let secret = volume.node_publish_secret_ref();
-    if secret.is_set() {
-        secret.name().require_format(names::dns1123_subdomain);
+    if secret.is_set() && secret.name().require("") {
+        secret.name().reported_in(&volume).format(names::dns1123_subdomain);
     }
 }
 
 pub(super) fn ephemeral(volume: EphemeralVolumeSourceAt<'_>) {
     let template = volume.volume_claim_template();
-    template.require("");
     if !template.is_set() {
-        return;
+        return template.required("");
     }
     let metadata = template.metadata();
     labels::annotations(metadata.annotations());
     labels::labels(metadata.labels());
-    for (_, field) in metadata.members().filter(|(name, _)| !matches!(*name, "annotations" | "labels")) {
-        field.forbidden("cannot be set");
+    for (name, field) in metadata.members().filter(|(_, field)| field.is_set()) {
+        match name {
+            "annotations" | "labels" => {}
+            // Upstream derives the path from the name in Go.
+            "uid" => metadata.child("uID").forbidden("cannot be set"),
+            _ => field.forbidden("cannot be set"),
+        }
     }
     persistent_volume_claim::validate_spec(template.spec());
 }
