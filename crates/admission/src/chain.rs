@@ -129,6 +129,7 @@ impl Admission {
                 Plugin::AlwaysPullImages => always_pull_images::check(attributes, value)?,
                 Plugin::ImagePolicyWebhook(policy) => policy.check(attributes, value).await?,
                 Plugin::PodSecurity(security) => security.check(attributes, value).await?,
+                Plugin::RuntimeClass => runtime_class::check(attributes, value).await?,
                 Plugin::PodNodeSelector(selectors) => selectors.check(attributes, value).await?,
                 Plugin::PodTolerationRestriction(restriction) => {
                     restriction.check(attributes, value).await?;

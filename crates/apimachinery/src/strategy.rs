@@ -213,7 +213,7 @@ pub struct Options {
     pub indexed_by_node: bool,
     /// An annotation that upstream stores as a field, so PartialObjectMetadata lacks it
     pub field_annotation: Option<&'static str>,
-    /// Sent with every successful response of the resource itself
+    /// Sent with every response of the resource itself
     pub deprecation_warning: Option<&'static str>,
 }
 

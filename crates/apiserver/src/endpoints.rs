@@ -97,7 +97,10 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
         return subresource::dispatch(call, &verb).await;
     }
     let verbs = &resource.verbs;
-    let result = match verb.as_str() {
+    if let Some(warning) = resource.options().deprecation_warning {
+        call.request.notes().warn(warning);
+    }
+    match verb.as_str() {
         "get" if resource.is_computed() => components::get(call).await,
         "list" if resource.is_computed() => components::list(call).await,
         "get" if verbs.get => read::get(call).await,
@@ -118,13 +121,7 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
             Err(Status::method_not_allowed(group_resource(&resource), &verb))
         }
         _ => Err(Status::http_method_not_allowed()),
-    };
-    result.map(|mut response| {
-        if let Some(warning) = resource.options().deprecation_warning {
-            render::warn(&mut response, &[warning.to_owned()]);
-        }
-        response
-    })
+    }
 }
 
 /// `POST /namespaces/x/bindings`, the older form of `pods/{name}/binding`.

@@ -118,7 +118,9 @@ impl Connect<'_> {
         let node_name = Pod::of(&pod).spec().node_name();
         if node_name.is_empty() {
             // Nothing was logged yet.
-            return Ok(text(response::empty()));
+            let mut nothing = text(response::empty());
+            *nothing.status_mut() = StatusCode::NO_CONTENT;
+            return Ok(nothing);
         }
         let node = self.node(node_name)?;
         let insecure = is_true(query, "insecureSkipTLSVerifyBackend");

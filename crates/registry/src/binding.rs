@@ -19,6 +19,9 @@ impl Registry {
     pub async fn bind(&self, write: &Write<'_>, name: &str, binding: &Value) -> Result<bool, Status> {
         let (stored, item) = (write.stored(), write.item(name));
         let key = self.storage.key(stored, &item);
+        // In a dry run, upstream's errors show the key without the store's prefix.
+        let shown_key =
+            if write.options.dry_run { &format!("/{}/{item}", stored.storage_prefix) } else { &key };
         // A dry run writes nothing, so no transaction would detect that the cache is outdated.
         let mut current = if write.options.dry_run { None } else { self.cacher().cached(stored, &item) };
         let mut fresh = false;
@@ -31,7 +34,7 @@ impl Registry {
                 fresh = true;
                 continue;
             };
-            let bound = match text::bind(old.record(), &key, name, binding, now_s()) {
+            let bound = match text::bind(old.record(), shown_key, name, binding, now_s()) {
                 // The cache may be outdated.
                 Err(_) if !fresh => continue,
                 bound => bound?,

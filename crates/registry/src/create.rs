@@ -165,7 +165,7 @@ impl Registry {
         errors.extend(cluster_policy::validate(config, write.stored(), &value, None));
         errors.extend(self.rules.validate_definition(write.stored(), Part::Main, &value, None).await?);
         if !errors.is_empty() {
-            return Err(Status::invalid(group_kind(write.resource), name, &errors));
+            return Err(Status::invalid(group_kind(write.stored()), name, &errors));
         }
         write.warn(|| validate::warnings(write.resource, &value));
         crate::escalation::check(&self.environment, write, &value, None).await?;

@@ -171,6 +171,12 @@ pub fn check_preconditions(
         ("ResourceVersion", &options.precondition_resource_version, revision, "modified"),
     ] {
         if let Some(expected) = expected.as_deref().filter(|expected| *expected != found) {
+            if resource.options().deletion_sets_only_timestamp {
+                let why = format!(
+                    "Precondition failed: {what} in precondition: {expected}, {what} in object meta: {found}"
+                );
+                return Err(Status::conflict(group_resource(resource), name, why));
+            }
             let why = format!(
                 "the {what} in the precondition ({expected}) does not match the {what} in record ({found}). The object might have been {meaning}"
             );

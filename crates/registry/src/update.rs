@@ -239,7 +239,7 @@ impl Registry {
         errors.extend(cluster_policy::validate(config, stored, &new, Some(before.value())));
         errors.extend(self.rules.validate_definition(stored, part, &new, Some(before.value())).await?);
         if !errors.is_empty() {
-            return Err(Status::invalid(group_kind(resource), name, &errors));
+            return Err(Status::invalid(group_kind(stored), name, &errors));
         }
         write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
         if owns_result {

@@ -29,22 +29,44 @@ pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Resul
     if !attributes.creates(PODS) {
         return Ok(());
     }
-    let class = match Pod::of(pod).spec().runtime_class_name() {
-        None | Some("") => None,
-        Some(name) => Some(attributes.look_up(RUNTIME_CLASSES, name).await?.ok_or_else(|| {
-            attributes.forbidden(format_args!("pod rejected: RuntimeClass \"{name}\" not found"))
-        })?),
-    };
-    let class = RuntimeClass::of(class.as_ref().map_or(&Value::Null, |class| class.value()));
-    apply(class, PodMut::of(pod).spec()).map_err(|conflict| attributes.forbidden(conflict))
+    let class = class_of(attributes, pod).await?;
+    apply(RuntimeClass::of(&class), PodMut::of(pod).spec()).map_err(|conflict| attributes.forbidden(conflict))
+}
+
+/// After all mutations, the pod must have the overhead of its class and no other.
+pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<(), Status> {
+    if !attributes.creates(PODS) {
+        return Ok(());
+    }
+    let (class, own) = (class_of(attributes, pod).await?, Pod::of(pod).spec().overhead());
+    match RuntimeClass::of(&class).overhead().option() {
+        None if !own.is_empty() => Err(attributes.forbidden(Conflict::UndefinedOverhead)),
+        Some(overhead) if !own.is_same(overhead.pod_fixed()) => {
+            Err(attributes.forbidden(Conflict::OtherOverhead))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Null for a pod without a class.
+async fn class_of(attributes: &Attributes<'_>, pod: &Value) -> Result<Value, Status> {
+    match Pod::of(pod).spec().runtime_class_name() {
+        None => Ok(Value::Null),
+        Some("") => Err(Status::unforeseen("resource name may not be empty")),
+        Some(name) => match attributes.look_up(RUNTIME_CLASSES, name).await? {
+            Some(class) => Ok((**class.value()).clone()),
+            None => {
+                Err(attributes.forbidden(format_args!("pod rejected: RuntimeClass \"{name}\" not found")))
+            }
+        },
+    }
 }
 
 fn apply(class: RuntimeClass<'_>, mut spec: PodSpecMut<'_>) -> Result<(), Conflict> {
     let own = spec.view().overhead();
     match class.overhead().pod_fixed().option() {
-        None if own.is_empty() => {}
-        None => return Err(Conflict::UndefinedOverhead),
-        Some(overhead) if !own.is_empty() && own.json() != overhead.json() => {
+        None => {}
+        Some(overhead) if !own.is_empty() && !own.is_same(overhead) => {
             return Err(Conflict::OtherOverhead);
         }
         Some(overhead) => spec.overhead().set_json(overhead.json().clone()),
@@ -85,6 +107,5 @@ mod tests {
         assert_eq!(spec, once);
         assert!(apply(&class, &mut json!({"overhead": {"cpu": "1"}})).is_err());
         assert!(apply(&class, &mut json!({"nodeSelector": {"a": "c"}})).is_err());
-        assert!(apply(&Value::Null, &mut json!({"overhead": {"cpu": "1"}})).is_err());
     }
 }

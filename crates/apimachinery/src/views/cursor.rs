@@ -250,6 +250,13 @@ impl<'a, T> MapAt<'a, T> {
         self.0.below(Step::Key(key), read::member(self.0.value, key)).typed()
     }
 
+    /// For errors, in which Go prints a map in the order of its keys.
+    pub(crate) fn sorted(self) -> Value {
+        let mut sorted = self.0.value.clone();
+        sorted.sort_all_objects();
+        sorted
+    }
+
     pub(crate) fn entries(self) -> impl Iterator<Item = (&'a str, At<'a, T>)> {
         let members = self.0.value.as_object().into_iter().flatten();
         members.map(move |(key, value)| (key.as_str(), self.0.below(Step::Key(key), value).typed()))

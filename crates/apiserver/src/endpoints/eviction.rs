@@ -85,6 +85,12 @@ pub(super) async fn evict(mut call: Call<'_>) -> Result<Response<Body>, Status> 
         let error = FieldError::invalid(&options.child(IGNORE_READ_ERROR), true, why);
         return Err(Status::invalid(GroupKind::new("policy", "Eviction"), &call.name, &[error]));
     }
+    let dry_run = Vec::from_iter(Eviction::of(&eviction).delete_options().dry_run());
+    if options.dry_run && !matches!(dry_run[..], [] | ["All"]) {
+        let why =
+            format!("Non-matching dry-run options in request and content: [All] and [{}]", dry_run.join(" "));
+        return Err(Status::unforeseen(why));
+    }
     let delete = DeleteOptions::parse("", Some(Eviction::of(&eviction).delete_options().json()))?;
     options.dry_run |= delete.dry_run;
     let registry = call.server.registry();

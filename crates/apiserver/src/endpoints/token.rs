@@ -34,17 +34,16 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let expected = Expected::named("authentication.k8s.io/v1", "TokenRequest", TYPE_NAME);
     let mut sent =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
+    body::place(&mut sent, &call.namespace)?;
     call.server.registry().admit_body(&call.write(options), &call.name, &mut sent).await?;
-    for (field, sent, wanted, what) in [
-        ("name", meta::of(&sent).name(), &call.name, "name"),
-        ("namespace", meta::of(&sent).namespace(), &call.namespace, "namespace"),
-    ] {
-        if !sent.is_empty() && sent != wanted {
-            let metadata = Path::new("metadata");
-            let why = format!("must match the service account {what} if specified");
-            let error = FieldError::invalid(&metadata.child(field), sent, why);
-            return Err(Status::invalid(KIND, &call.name, &[error]));
-        }
+    let name = meta::of(&sent).name();
+    if !name.is_empty() && name != call.name {
+        let (metadata, why) = (Path::new("metadata"), "must match the service account name if specified");
+        return Err(Status::invalid(
+            KIND,
+            &call.name,
+            &[FieldError::invalid(&metadata.child("name"), name, why)],
+        ));
     }
     let account = get(&call, "serviceaccounts", &call.namespace, &call.name).await?;
     let uid = meta::of(&account).uid().to_owned();
@@ -111,7 +110,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
         "status": {"token": token, "expirationTimestamp": time::format_s(now_s.saturating_add(valid_s))},
     });
     let mut metadata = meta::of_mut(&mut issued);
-    metadata.set_name(&call.name).set_namespace(&call.namespace).set_uid(&uid);
+    metadata.set_name(&call.name).set_uid(&uid);
     metadata.set_creation_timestamp(&time::format_s(now_s));
     let headers = &call.request.parts().headers;
     negotiate::encode_object(TYPE_NAME, headers, StatusCode::CREATED, &issued)

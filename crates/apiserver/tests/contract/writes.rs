@@ -489,7 +489,7 @@ async fn what_is_not_there_says_so() {
     let server = start().await;
     server.post(PODS, &pod("a")).await;
     let log = server.get(&format!("{PODS}/a/log")).await;
-    assert_eq!((log.code, log.bytes.len()), (200, 0), "no node has the pod yet");
+    assert_eq!((log.code, log.bytes.len()), (204, 0), "no node has the pod yet");
     assert_eq!(server.get(&format!("{PODS}/a/nonsense")).await.code, 404);
     assert_eq!(server.post("/api/v1/pods", &pod("b")).await.code, 405);
     assert_eq!(server.post(&format!("{PODS}/a"), &pod("a")).await.code, 405);

@@ -83,12 +83,13 @@ pub(super) fn log_options(query: &str, name: &str) -> Result<String, Status> {
     if let Some(time) = since_time {
         if parameters.iter().any(|(name, _)| *name == "sinceSeconds") {
             let why = "at most one of `sinceTime` or `sinceSeconds` may be specified";
-            errors.push(error(FieldErrorKind::Forbidden, "", None, why));
+            errors.push(error(FieldErrorKind::Forbidden, "[]", None, why));
         }
         parameters.push(("sinceTime", time));
     }
-    if let Some(stream) = query_value(query, "stream").filter(|stream| stream != "All") {
-        parameters.push(("stream", stream));
+    // Choosing a stream needs the gate PodLogsQuerySplitStreams.
+    if query_value(query, "stream").is_some() {
+        errors.push(error(FieldErrorKind::Forbidden, "stream", None, "may not be specified"));
     }
     if !errors.is_empty() {
         return Err(Status::invalid(GroupKind::new("", "PodLogOptions"), name, &errors));

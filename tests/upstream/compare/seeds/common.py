@@ -81,3 +81,13 @@ def secret_volumes(secret: Json) -> dict[str, Json]:
         scaleIO=D(gateway="g", system="s", volumeName="v", secretRef=secret),
         storageos=D(volumeName="v", volumeNamespace="n", secretRef=secret),
     )
+
+
+def under(path: str, *edits: dict[str, Json]) -> list[dict[str, Json]]:
+    """Edits whose paths begin with `path`."""
+    return [{f"{path}.{rest}": value for rest, value in edit.items()} for edit in edits]
+
+
+def each(path: str, *values: Json) -> list[dict[str, Json]]:
+    """One edit for each value of a field."""
+    return [{path: value} for value in values]

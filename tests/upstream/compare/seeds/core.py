@@ -1,24 +1,29 @@
-"""The kinds of the core group, other than Pods and Services."""
+"""The kinds of the core group, other than Pods, Services, volumes and claims."""
+
+import json
 
 from compare.area import Area
+from compare.seeds import key_pairs
 from compare.seeds.common import (
-    CLAIM,
+    CERTIFICATE,
     CONDITION,
+    CONTAINER,
+    CSR,
     FULL_REF,
     LABELS,
-    MATCH,
     MICRO,
-    NODE_SELECTOR,
     REF,
     SCALE,
-    SHARED_VOLUMES,
     TIME,
     UID,
     D,
     b64,
-    secret_volumes,
+    each,
     template,
+    under,
 )
+from compare.session import Session
+from compare.values import MISSING
 
 area = Area()
 seed, example, cases = area.seed, area.example, area.cases
@@ -165,67 +170,244 @@ def core() -> None:
         status=D(status=counts),
         scale=SCALE,
     )
-    seed(
-        "replicaset",
-        "apps/v1 ReplicaSet",
-        D(spec=D(replicas=2, minReadySeconds=1, selector=MATCH, template=template())),
-        status=D(status=D(counts, terminatingReplicas=1)),
-        scale=SCALE,
-    )
-    source = D(apiGroup="example.com", kind="Snapshot", name="s")
-    seed(
-        "claim",
-        "v1 PersistentVolumeClaim",
-        D(
-            spec=D(
-                CLAIM,
-                selector=MATCH,
-                storageClassName="c",
-                volumeMode="Block",
-                volumeName="v",
-                dataSource=source,
-                dataSourceRef=source,
-                volumeAttributesClassName="a",
-            )
-        ),
-        status=D(
-            status=D(
-                phase="Bound",
-                accessModes=["ReadWriteOnce"],
-                capacity=D(storage="1Gi"),
-                conditions=[CONDITION],
-                allocatedResources=D(storage="1Gi"),
-                allocatedResourceStatuses=D(storage="NodeResizePending"),
-                currentVolumeAttributesClassName="a",
-                modifyVolumeStatus=D(status="Pending", targetVolumeAttributesClassName="b"),
-            )
-        ),
-    )
-    volume = D(capacity=D(storage="1Gi"), accessModes=["ReadWriteOnce"])
-    seed(
-        "volume",
-        "v1 PersistentVolume",
-        D(
-            spec=D(
-                volume,
-                local=D(path="/l"),
-                nodeAffinity=D(required=NODE_SELECTOR),
-                storageClassName="c",
-                mountOptions=["ro"],
-                persistentVolumeReclaimPolicy="Retain",
-                volumeMode="Filesystem",
-                claimRef=FULL_REF,
-            )
-        ),
-        status=D(status=D(phase="Bound", reason="R", lastPhaseTransitionTime=TIME)),
-    )
-    secrets = {
-        f"{use}SecretRef": FULL_REF
-        for use in ("controllerPublish", "controllerExpand", "nodeStage", "nodePublish", "nodeExpand")
-    }
-    csi = D(secrets, driver="csi.example", volumeHandle="h", volumeAttributes=D(a="b"))
-    for name, backing in D(SHARED_VOLUMES, csi=csi, **secret_volumes(FULL_REF)).items():
-        seed(f"volume-{name.lower()}", "v1 PersistentVolume", D(spec={**volume, name: backing}))
 
 
 core()
+
+MEBIBYTE = 1024 * 1024
+cases("configmap", "create", {"data.c": "x"}, {"binaryData[a b]": ""}, *each("data.a", "x" * (MEBIBYTE + 1)))
+cases("configmap-frozen", "update", {"immutable": MISSING}, {"data.a": "c"}, {"binaryData.c": b64("d")})
+cases(
+    "secret",
+    "create",
+    {"stringData.c": "x" * (MEBIBYTE + 1)},
+    {"stringData": {}, "data": MISSING},
+    {"stringData[a b]": ""},
+    *({"type": f"kubernetes.io/{name}"} for name in ("dockercfg", "dockerconfigjson", "basic-auth", "ssh-auth", "tls")),
+    {"type": "kubernetes.io/service-account-token"},
+    *(
+        {"type": "kubernetes.io/dockercfg", "stringData[.dockercfg]": text}
+        for text in ("", "x", "[]", "null", "1", "{", '{"a":1} x')
+    ),
+    {"type": "kubernetes.io/dockerconfigjson", "stringData[.dockerconfigjson]": '"a"'},
+)
+cases("secret", "update", {"type": "other"}, {"type": MISSING}, {"immutable": False}, {"data.a": b64("c")})
+cases(
+    "secret-tls",
+    "create",
+    *(
+        {"data[tls.crt]": b64(certificate), "data[tls.key]": b64(key)}
+        for certificate in (*key_pairs.CERTIFICATES, CERTIFICATE)
+        for key in key_pairs.KEYS
+    ),
+    *(
+        {"data[tls.crt]": b64(certificate), "data[tls.key]": b64(key)}
+        for certificate, key in [
+            (key_pairs.KEYS[0], CERTIFICATE),
+            (CSR + CSR, ""),
+            (CERTIFICATE, "x"),
+            (CERTIFICATE, CERTIFICATE),
+            (CERTIFICATE, CSR + CERTIFICATE),
+            (CERTIFICATE, key_pairs.pem("PRIVATE KEY", "AAAA")),
+            (key_pairs.pem("CERTIFICATE", "AAAA"), key_pairs.KEYS[0]),
+        ]
+    ),
+)
+cases("secret-tls", "update", {"metadata.labels.a": "b"})
+
+ENFORCE = {"metadata.annotations[kubernetes.io/enforce-mountable-secrets]": "true"}
+cases("account", "create", ENFORCE, {"secrets": [D(FULL_REF, kind="Secret"), D(kind="Secret")]})
+cases("account", "update", ENFORCE, {"secrets": [FULL_REF]})
+example(
+    "account-enforcing", "v1 ServiceAccount", D(metadata=D(annotations={"kubernetes.io/enforce-mountable-secrets": ""}))
+)
+cases("account-enforcing", "update", ENFORCE)
+cases(
+    "account",
+    "token",
+    *each("spec.expirationSeconds", 0, 599, 600, 2**32 + 1, MISSING),
+    *each("metadata", D(name="other"), D(namespace="other"), D(uid=UID), D(name="account", labels=LABELS)),
+    *each("spec.boundObjectRef", {}, D(apiVersion="apps/v1", kind="Pod"), D(apiVersion="v1", kind="Pod", name="none")),
+)
+
+
+@area.script
+def bound_tokens(session: Session) -> None:
+    account = session.create(D(apiVersion="v1", kind="ServiceAccount", metadata=D(name="bound")))
+    for name, own in [("own", "bound"), ("foreign", "other")]:
+        spec = D(containers=[CONTAINER], serviceAccountName=own, nodeName="gone")
+        session.create(D(apiVersion="v1", kind="Pod", metadata=D(name=name), spec=spec))
+    session.create(D(apiVersion="v1", kind="Secret", metadata=D(name="own")))
+    session.create(D(apiVersion="v1", kind="Node", metadata=D(name="own")))
+    reference = D(apiVersion="v1", kind="Pod", name="own")
+    session.start_from(D(apiVersion="authentication.k8s.io/v1", kind="TokenRequest", spec=D(boundObjectRef=reference)))
+    edits = [
+        D(name="foreign"),
+        D(uid=UID),
+        *each("kind", "Pod", "Secret", "Node"),
+        *each("apiVersion", "", "v2", "a/b/c"),
+    ]
+    session.try_write("POST", f"{account}/token", *under("spec.boundObjectRef", *edits))
+
+
+cases("namespace", "create", *each("spec.finalizers", ["x"], ["a b/c"], [""], ["kubernetes"], []))
+cases("namespace", "status", {"status.phase": "Terminating"})
+
+
+@area.script
+def ending_namespace(session: Session) -> None:
+    url = session.create(D(apiVersion="v1", kind="Namespace", metadata=D(name="ending")))
+    session.read(url)
+    session.try_write("PUT", f"{url}/finalize", *each("spec.finalizers", ["x"], ["a b/c"], ["a/b"]))
+    session.send("delete", "DELETE", url)
+    session.send("delete again", "DELETE", url)
+    session.send("delete another", "DELETE", url, D(preconditions=D(uid=UID)))
+    session.masking(r"(?<=meta: )\d+").send(
+        "delete an older one", "DELETE", url, D(preconditions=D(resourceVersion="1"))
+    )
+    session.try_update(f"{url}/status", *each("status.phase", "Active", "Terminating"))
+
+
+TAINT = D(key="k", effect="NoSchedule")
+AVOIDED = [
+    {},
+    D(podSignature=D(podController=D(controller=False))),
+    D(podSignature=D(podController=D(controller=True))),
+]
+NODE_ANNOTATIONS = [
+    *each(
+        "metadata.annotations[scheduler.alpha.kubernetes.io/taints]",
+        *("", "x", "{}", "[1]", "null", json.dumps([TAINT, TAINT]), json.dumps([D(Key="a b", VALUE="c d")])),
+    ),
+    *each(
+        "metadata.annotations[scheduler.alpha.kubernetes.io/preferAvoidPods]",
+        *("x", "[]", "{}", json.dumps(D(preferAvoidPods=AVOIDED))),
+    ),
+]
+NODE_STATUSES = under(
+    "status",
+    *each("declaredFeatures", ["B", "A"], ["A", "A"], ["a"], ["A/b", "A/1"], ["A" * 254]),
+    *each("nodeInfo.swap.capacity", 0, 1),
+    *each("capacity", D(pods="1.5"), D(cpu="-1"), {"example.com/a": "0.5"}),
+    {"addresses": [D(type="Hostname", address="a")] * 2},
+    {"config": D(active={})},
+)
+NODE_SPECS = under(
+    "spec",
+    *({"podCIDR": MISSING, "podCIDRs": ranges} for ranges in (["x", "y"], ["10.1.0.0/24", "10.2.0.0/24"], [])),
+    *each("podCIDRs[1]", "2001:DB8::/64", "2001:db8::1/64", "::ffff:10.2.0.0/120"),
+    {"podCIDRs[2]": "2001:db9::/64"},
+    {"externalID": "e"},
+    {"providerID": MISSING},
+    {"configSource": {}},
+    *each("taints", [TAINT, TAINT], [D(key="k", value="a b")]),
+)
+cases("node", "create", *NODE_ANNOTATIONS, *NODE_STATUSES, *NODE_SPECS)
+cases("node", "update", *NODE_ANNOTATIONS, *NODE_SPECS)
+cases("node", "status", *NODE_ANNOTATIONS, *NODE_STATUSES)
+
+IPS = ["x", "0.0.0.0", "127.0.0.01", "::ffff:127.0.0.1", "fe80::1", "ff02::1", "224.0.0.1", "2001:DB8::1"]
+cases(
+    "endpoints",
+    "create",
+    *under("subsets[0]", *each("addresses[0].ip", *IPS), {"notReadyAddresses[0].ip": "2001:db8:0::1"}),
+    {
+        "subsets[0].addresses[0].ip": "2001:DB8::1",
+        "metadata.labels[endpoints.kubernetes.io/managed-by]": "endpoint-controller",
+    },
+    *each(
+        "subsets", [{}], [D(addresses=[D(ip="192.0.2.1", nodeName="")], ports=[D(port=1, appProtocol=""), D(port=0)])]
+    ),
+)
+cases("endpoints", "update", {"subsets[0].addresses[0].ip": "2001:DB8::1"})
+
+cases("event", "create", *each("metadata.name", "system:a.1", "a%b"), *each("involvedObject.namespace", "", "other"))
+for label, message, controller, about in [
+    ("event-timed", "message", "reportingComponent", "involvedObject"),
+    ("event-new", "note", "reportingController", "regarding"),
+]:
+    texts = [
+        {field: text} for field in ("action", "reason", "reportingInstance", controller) for text in ("", "x" * 129)
+    ]
+    others = [{message: "x" * 1025}, {f"{about}.namespace": ""}, *each("series", {}, D(count=1), MISSING)]
+    for phase in ("create", "update"):
+        cases(label, phase, *texts, *others, *each("related", {}, MISSING), {"type": ""}, {"eventTime": MISSING})
+for phase in ("create", "update"):
+    old = D(
+        deprecatedCount=1, deprecatedSource=D(host="h"), deprecatedFirstTimestamp=TIME, deprecatedLastTimestamp=TIME
+    )
+    cases("event-new", phase, old)
+
+cases(
+    "limitrange",
+    "create",
+    {"metadata.name": MISSING},
+    *under(
+        "spec.limits[0]",
+        *each("min.cpu", "3", "0", "700m"),
+        *each("max.cpu", "50m", "700m"),
+        *each("defaultRequest.cpu", "1500m", "3"),
+        *each("maxLimitRequestRatio.cpu", "0.5", "21"),
+        {"default[example.com/a]": "2", "defaultRequest[example.com/a]": "1"},
+        *each("type", "Pod", "x", "a b", "example.com/a"),
+        *each("max", D(pods="1"), {"requests.example.com/a": "1"}),
+    ),
+    *each("spec.limits[2].min", {}, D(x="1")),
+)
+
+SCOPES = [
+    "Terminating",
+    "NotTerminating",
+    "BestEffort",
+    "NotBestEffort",
+    "VolumeAttributesClass",
+    "CrossNamespacePodAffinity",
+]
+cases(
+    "quota",
+    "create",
+    *each("spec.scopes", SCOPES, ["x"], ["NotTerminating"] * 2),
+    *each(
+        "spec.scopeSelector.matchExpressions",
+        *([D(scopeName=name, operator=op) for name in SCOPES] for op in ("Exists", "In")),
+    ),
+    *under("spec.scopeSelector.matchExpressions[0]", *each("operator", "Exists", "x"), {"scopeName": "x"}),
+    *each("spec.hard", D(storage="1"), D(pods="1.5"), {"a b": "1"}, {"hugepages-2Mi": "1"}),
+    *(
+        {"spec": D(hard={request: "2", f"limits.{request.removeprefix('requests.')}": "1"})}
+        for request in ("cpu", "memory", "requests.cpu", "ephemeral-storage", "requests.ephemeral-storage")
+    ),
+)
+cases("quota", "update", *each("spec.scopes", ["NotTerminating"] * 2, []), {"spec.hard[limits.cpu]": "1"})
+
+OLD_LABEL = {"spec.template.spec.nodeSelector[beta.kubernetes.io/os]": "linux"}
+cases(
+    "rc",
+    "create",
+    OLD_LABEL,
+    *each("metadata.name", "a.b", "a" * 64, "a" * 254, "A"),
+    *each("spec.template", MISSING, {}),
+    {"spec.selector": MISSING, "spec.template.metadata": MISSING},
+    *under("spec.template.spec", {"restartPolicy": "Never"}, {"activeDeadlineSeconds": 1}),
+)
+cases("rc", "update", OLD_LABEL)
+cases("rc", "scale", {"metadata.uid": UID})
+cases("rc", "status", *under("status", D(readyReplicas=3), D(availableReplicas=3), D(fullyLabeledReplicas=3)))
+example(
+    "rc-converted",
+    "v1 ReplicationController",
+    D(
+        metadata=D(annotations={"non-convertible.kubernetes.io/spec.selector": "v"}),
+        spec=D(template=template(nodeSelector={"beta.kubernetes.io/os": "linux"})),
+    ),
+)
+cases("rc-converted", "update", {"spec.replicas": 2}, {"spec.selector.b": "c", "spec.template.metadata.labels.b": "c"})
+
+
+@area.script
+def unknown_lost_field(session: Session) -> None:
+    metadata = D(name="lost", annotations={"non-convertible.kubernetes.io/other": "v"})
+    url = session.create(
+        D(apiVersion="v1", kind="ReplicationController", metadata=metadata, spec=D(template=template()))
+    )
+    session.try_update(url, {"spec.replicas": 2})

@@ -1,25 +1,21 @@
-"""Pods and their subresources."""
+"""Pods and their subresources: seeds. The cases written by hand are in pod_specs.py and pod_updates.py."""
 
 from compare.area import Area
 from compare.seeds.common import (
-    CLAIM,
     CONTAINER,
-    LABELS,
     MATCH,
     NODE_TERM,
     OBSERVED,
     REF,
     SELECTOR,
-    SHARED_VOLUMES,
     TIME,
     TOLERATION,
     D,
-    secret_volumes,
 )
 from compare.values import Json
 
 area = Area()
-seed, example, cases = area.seed, area.example, area.cases
+seed = area.seed
 
 
 def pod(label: str, container: Json = None, sub: Json = None, **spec: Json) -> None:
@@ -279,33 +275,6 @@ def pods() -> None:
             D(name="b", persistentVolumeClaim=D(claimName="c", readOnly=True)),
         ],
     )
-    items = [D(key="k", path="p", mode=256)]
-    downward = [
-        D(path="l", fieldRef=D(fieldPath="metadata.labels"), mode=256),
-        D(path="r", resourceFieldRef=D(containerName="c", resource="limits.memory", divisor="1Mi")),
-    ]
-    sources = D(
-        SHARED_VOLUMES,
-        secret=D(secretName="s", items=items, defaultMode=256),
-        configMap=D(REF, items=items, defaultMode=256),
-        downwardAPI=D(items=downward, defaultMode=256),
-        projected=D(
-            defaultMode=256,
-            sources=[
-                D(secret=D(REF, items=items)),
-                D(configMap=D(REF, items=[D(key="k", path="q")])),
-                D(downwardAPI=D(items=downward)),
-                D(serviceAccountToken=D(audience="a", expirationSeconds=600, path="t")),
-            ],
-        ),
-        ephemeral=D(volumeClaimTemplate=D(metadata=D(labels=LABELS), spec=CLAIM)),
-        csi=D(driver="csi.example", fsType="ext4", volumeAttributes=D(a="b"), nodePublishSecretRef=REF),
-        image=D(reference="registry.example/data:1", pullPolicy="Never"),
-        gitRepo=D(repository="r", revision="v", directory="d"),
-        **secret_volumes(REF),
-    )
-    for name, source in sources.items():
-        pod(f"volume-{name.lower()}", volumes=[{"name": "v", name: source}], serviceAccountName="sa")
 
 
 pods()

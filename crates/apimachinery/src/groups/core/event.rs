@@ -12,8 +12,13 @@ impl<'a> Strategy<'a> for EventStrategy {
     type Object = Event<'a>;
 
     /// Events are named after their objects, whose names may be any segment of a path.
-    const OPTIONS: Options =
-        Options { name_format: names::path_segment, expires: true, cannot_own: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        name_format: names::path_segment,
+        has_plain_finalizers: true,
+        expires: true,
+        cannot_own: true,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         column("Last Seen", "The time at which the most recent occurrence of this event was recorded."),
         column("Type", "Type of this event (Normal, Warning), new types could be added in the future"),

@@ -129,7 +129,11 @@ fn compare(limit: LimitRangeItemAt<'_>, resource: &str) {
             ratio_at.invalid(format!("ratio {ratio} is less than 1"));
         }
         if let Some((min, max)) = min.zip(max) {
-            let widest = max.to_f64() / min.to_f64();
+            // Upstream rounds up to whole units if one amount is too large to count in thousandths.
+            let is_huge = [ratio, min, max].iter().any(|amount| amount.to_millis() == i64::MAX);
+            let [min, max] =
+                [min, max].map(|amount| if is_huge { amount.to_f64().ceil() } else { amount.to_f64() });
+            let widest = max / min;
             if ratio.to_f64() > widest {
                 ratio_at.invalid(format!("ratio {ratio} is greater than max/min = {widest:.6}"));
             }

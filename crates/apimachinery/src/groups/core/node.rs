@@ -167,14 +167,14 @@ fn pod_cidrs(ranges: TextsAt<'_>) {
     if ranges.len() < 2 {
         return;
     }
-    let first = |text| ip::first_of_range(text).map(|address| address.to_canonical()).ok_or(text);
-    match ranges.texts().map(first).collect::<Result<Vec<_>, _>>() {
+    let first =
+        |(index, text)| ip::first_of_range(text).map(|address| address.to_canonical()).ok_or((index, text));
+    match ranges.texts().enumerate().map(first).collect::<Result<Vec<_>, _>>() {
         Ok(found) if ip::one_of_each_family(&found) => return,
         Ok(_) => {}
-        Err(text) => ranges.internal(format!(
-            "invalid PodCIDRs. failed to check with dual stack with error:failed to parse cidr value:{} with \
-             error:invalid CIDR address: {text}",
-            quote(text)
+        Err((index, text)) => ranges.internal(format!(
+            "invalid PodCIDRs. failed to check with dual stack with error:invalid CIDR[{index}]: <nil> (invalid CIDR \
+             address: {text})"
         )),
     }
     ranges.invalid("may specify no more than one CIDR for each IP family");

@@ -70,7 +70,7 @@ impl<'a> Strategy<'a> for PersistentVolumeStrategy {
         let capacity = spec.capacity();
         capacity.require("");
         if capacity.len() != 1 || !capacity.key("storage").is_set() {
-            capacity.unsupported(&["storage"]);
+            capacity.unsupported_as(capacity.sorted(), &["storage"]);
         }
         for (_, amount) in capacity.entries() {
             persistent_volume_claim::not_negative(&amount);
@@ -241,7 +241,9 @@ fn selects_same_nodes(new: VolumeNodeAffinity<'_>, old: VolumeNodeAffinity<'_>) 
         affinity.required().node_selector_terms().items().zip(new.required().node_selector_terms())
     {
         for (mut requirement, sent) in term.match_expressions().items().zip(sent.match_expressions()) {
-            if RENAMED_LABELS.contains(&(requirement.view().key(), sent.key())) {
+            // Upstream gives any other label the empty name, which validation refuses anyway.
+            let rename = RENAMED_LABELS.iter().find(|(beta, _)| *beta == requirement.view().key());
+            if rename.map_or("", |(_, name)| name) == sent.key() {
                 requirement.key().set(sent.key());
             }
         }

@@ -10,7 +10,7 @@ use crate::views::corev1::{
     ReplicationController, ReplicationControllerAt, ReplicationControllerMut, ReplicationControllerSpecMut,
 };
 use crate::views::{At, View, ViewMut};
-use crate::{Value, printer};
+use crate::{Value, names, printer};
 
 const NON_CONVERTIBLE: &str = "non-convertible.kubernetes.io";
 
@@ -24,8 +24,12 @@ pub(crate) struct ReplicationControllerStrategy;
 impl<'a> Strategy<'a> for ReplicationControllerStrategy {
     type Object = ReplicationController<'a>;
 
-    const OPTIONS: Options =
-        Options { pod_spec_path: pod_template::POD_SPEC_PATH, orphans_by_default: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        name_format: name,
+        pod_spec_path: pod_template::POD_SPEC_PATH,
+        orphans_by_default: true,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, DESIRED, CURRENT, READY, AGE, CONTAINERS, IMAGES, SELECTOR];
 
@@ -41,7 +45,7 @@ impl<'a> Strategy<'a> for ReplicationControllerStrategy {
         }
         let labels = template.metadata().labels();
         if selector.view().iter().any(|(name, value)| labels.view().get(name) != Some(value)) {
-            labels.invalid("`selector` does not match template `labels`");
+            labels.invalid_as(labels.sorted(), "`selector` does not match template `labels`");
         }
         pod_template::validate(template);
         pod_template::long_running(template, "ReplicationController");
@@ -57,7 +61,7 @@ impl<'a> Strategy<'a> for ReplicationControllerStrategy {
             if !field.contains("selector") {
                 controller.child(field).with(&value.into()).not_found("unknown non-convertible field");
             } else if selector.differs_from(old.spec().selector()) {
-                selector.invalid("cannot update non-convertible selector");
+                selector.invalid_as(selector.sorted(), "cannot update non-convertible selector");
             }
         }
     }
@@ -108,6 +112,11 @@ impl Scalable<'_> for ReplicationControllerStrategy {
     fn selector_text(object: ReplicationController<'_>) -> String {
         printer::pairs(object.spec().selector())
     }
+}
+
+/// A DNS subdomain. For this kind, upstream's error counts bytes.
+fn name(text: &str) -> Vec<String> {
+    names::dns1123_subdomain(text).iter().map(|why| why.replace("253 characters", "253 bytes")).collect()
 }
 
 /// Labels and selector default to the labels of the pods.

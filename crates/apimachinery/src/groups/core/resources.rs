@@ -114,9 +114,15 @@ pub(crate) fn amount(at: &Cursor<'_>, resource: &str) {
     if amount.is_negative() {
         at.amount_not_negative();
     }
-    if (OBJECT_COUNTS.contains(&resource) || is_extended(resource)) && amount.to_millis() % 1000 != 0 {
+    if (OBJECT_COUNTS.contains(&resource) || is_extended(resource)) && has_fraction(amount) {
         at.invalid("must be an integer");
     }
+}
+
+/// An amount that is too large to count in thousandths has none.
+fn has_fraction(amount: Quantity) -> bool {
+    let millis = amount.to_millis();
+    millis % 1000 != 0 && millis.saturating_abs() < i64::MAX
 }
 
 fn whole_pages(at: &Cursor<'_>, resource: &str) {
@@ -133,7 +139,7 @@ fn whole_pages(at: &Cursor<'_>, resource: &str) {
 pub(super) fn warn_of_fraction(at: &Cursor<'_>) {
     // Only these suffixes and negative exponents can give a fraction.
     let may_be_fraction = at.text().contains(['m', 'n', 'u', '-']);
-    if may_be_fraction && at.quantity().is_some_and(|amount| amount.to_millis() % 1000 != 0) {
+    if may_be_fraction && at.quantity().is_some_and(has_fraction) {
         at.warn(format!("fractional byte value {:?} is invalid, must be an integer", at.text()));
     }
 }
@@ -222,7 +228,9 @@ fn used_claims(used: ListAt<'_, ResourceClaim<'_>>, claims: &BTreeSet<&str>) {
         if !claims.contains(name) {
             let known = claims.iter().copied().collect::<Vec<_>>().join(", ");
             let known = if known.is_empty() { " which is empty".to_owned() } else { format!(": {known}") };
-            claim.not_found(&format!("must be one of the names in pod.spec.resourceClaims{known}"));
+            claim
+                .with(claim.name().json())
+                .not_found(&format!("must be one of the names in pod.spec.resourceClaims{known}"));
         }
     }
 }

@@ -9,8 +9,8 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::resources;
 use crate::meta::MetaMut;
 use crate::views::corev1::{
-    ContainerMut, ContainerPortMut, EphemeralContainerMut, GRPCActionMut, HTTPGetActionMut,
-    ObjectFieldSelectorMut, PodMut, PodSpecMut, PodTemplateSpecMut, ProbeMut,
+    ContainerMut, ContainerPortMut, EphemeralContainerMut, FileKeySelectorMut, GRPCActionMut,
+    HTTPGetActionMut, ObjectFieldSelectorMut, PodMut, PodSpecMut, PodTemplateSpecMut, ProbeMut,
 };
 use crate::views::{Fill, View, ViewMut};
 
@@ -40,6 +40,7 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     default_container,
     default_ephemeral_container,
     |mut port: ContainerPortMut<'_>| port.protocol().set_default("TCP"),
+    |mut selector: FileKeySelectorMut<'_>| selector.optional().set_default(false),
     |mut action: GRPCActionMut<'_>| action.service().set_default(""),
     |mut action: HTTPGetActionMut<'_>| {
         action.path().set_default("/");

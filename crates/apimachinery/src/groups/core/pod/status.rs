@@ -166,9 +166,11 @@ fn extended_claim<'a>(
 
 fn addresses<'a>(list: &Cursor<'_>, entries: impl Iterator<Item = PodIPAt<'a>>) {
     let mut found = Vec::new();
-    for entry in entries {
+    for (index, entry) in entries.enumerate() {
         ip::address(&entry.ip().reported_at(&entry));
-        found.push(ip::of(entry.ip().text()).map(|address| address.to_canonical()).ok_or(entry.ip().text()));
+        found.push(
+            ip::of(entry.ip().text()).map(|address| address.to_canonical()).ok_or((index, entry.ip().text())),
+        );
     }
     if found.len() < 2 {
         return;
@@ -176,8 +178,8 @@ fn addresses<'a>(list: &Cursor<'_>, entries: impl Iterator<Item = PodIPAt<'a>>) 
     match found.into_iter().collect::<Result<Vec<_>, _>>() {
         Ok(found) if ip::one_of_each_family(&found) => return,
         Ok(_) => {}
-        Err(text) => {
-            list.internal(format!("failed to check for dual stack with error:invalid IP address: {text}"))
+        Err((index, text)) => {
+            list.internal(format!("failed to check for dual stack with error:invalid IP[{index}]: {text}"))
         }
     }
     list.invalid_as(

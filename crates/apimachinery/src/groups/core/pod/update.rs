@@ -98,7 +98,10 @@ fn changes(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> String {
 fn only_narrowed(spec: PodSpecAt<'_>, old: PodSpec<'_>) {
     let selector = spec.node_selector();
     if old.node_selector().iter().any(|(name, value)| selector.view().get(name) != Some(value)) {
-        selector.invalid("only additions to spec.nodeSelector are allowed (no mutations or deletions)");
+        selector.invalid_as(
+            selector.sorted(),
+            "only additions to spec.nodeSelector are allowed (no mutations or deletions)",
+        );
     }
     let terms = spec
         .affinity()

@@ -1,0 +1,74 @@
+"""Certificates and keys for TLS Secrets. They protect nothing."""
+
+
+def pem(label: str, content: str) -> str:
+    return f"-----BEGIN {label}-----\n{content}\n-----END {label}-----\n"
+
+
+# RSA, ECDSA, Ed25519
+CERTIFICATES = [
+    pem(
+        "CERTIFICATE",
+        "MIIB9DCCAV2gAwIBAgIUMMrSflQzYRd+QiVhNCayEwWk1+swDQYJKoZIhvcNAQELBQAwDDEKMAgGA1UEAwwBYTAeFw0yNjEyMjYxNTU1NDda"
+        "Fw0yNjEyMjcxNTU1NDdaMAwxCjAIBgNVBAMMAWEwgZ8wDQYJKoZIhvcNAQEBBQADgY0AMIGJAoGBAPe3sqbMqgitLehOxySxEdg611yY7B5V"
+        "nbxB4xoOGzYGc1hOh0szzop1vG32HZQ6M4Z8+nya8fHb8OOcx2c+H0QguQPYdlUvXEjYTUjbt6rv6tKuG511I+m4hj/783gXZZri7yRi2NT9"
+        "MDpkxzVKYCrtjyzfq5Kgrs0ShA9jyF4xAgMBAAGjUzBRMB0GA1UdDgQWBBSfFL8Go1pSTfJjLqSs7GMyuWeqeTAfBgNVHSMEGDAWgBSfFL8G"
+        "o1pSTfJjLqSs7GMyuWeqeTAPBgNVHRMBAf8EBTADAQH/MA0GCSqGSIb3DQEBCwUAA4GBANO7QFMeVtoI7/FUXoWu/NNky83CqI7YxE6+RuVd"
+        "/EdEluyxqaq/ZBuXMfVkswd9UrtnbBPmqAIfqrsiS6E1VgrNjMossYpXV6fSfI+Iq5mR5n16EQ6n7fOAZlDYmYXtLJYLLXrLpt2pdCAjERfo"
+        "WwagQlfmmfbQqizhHG8a7XTx",
+    ),
+    pem(
+        "CERTIFICATE",
+        "MIIBbTCCAROgAwIBAgIUKu1a6VxzwJff+YTWw93R+Uvnb6UwCgYIKoZIzj0EAwIwDDEKMAgGA1UEAwwBYTAeFw0yNjEyMjYxNTU1NDdaFw0y"
+        "NjEyMjcxNTU1NDdaMAwxCjAIBgNVBAMMAWEwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAATRXr/HZPvGPylryZMy+dX4zd6G1/zMgTDqHmVV"
+        "f2t0wIaDR9UPM0P5S7HG5J+oMBaJMCdY65a9lG9tCvi7H39Ro1MwUTAdBgNVHQ4EFgQUJM3C80ruYPu2eIfpava1mUHzd9wwHwYDVR0jBBgw"
+        "FoAUJM3C80ruYPu2eIfpava1mUHzd9wwDwYDVR0TAQH/BAUwAwEB/zAKBggqhkjOPQQDAgNIADBFAiBb7nn8uo4pMJm6en81tvg7fJG4g+sy"
+        "sUwdnAapS0fpyQIhAN4fXpfET91dgkNI9S9bnrJoRdO8DwUSWbQRtOS5ymvf",
+    ),
+    pem(
+        "CERTIFICATE",
+        "MIIBLDCB36ADAgECAhRpcMd4YwiUNMT5PywBIOqAlNO9KzAFBgMrZXAwDDEKMAgGA1UEAwwBYTAeFw0yNjEyMjYxNTU1NDdaFw0yNjEyMjcx"
+        "NTU1NDdaMAwxCjAIBgNVBAMMAWEwKjAFBgMrZXADIQDDSzC55wNs7lkGf44MypTr2CFoXoAabsulSGoyA62BJ6NTMFEwHQYDVR0OBBYEFBH+"
+        "rrjRLuV4bKU0zRAENk5qXtw9MB8GA1UdIwQYMBaAFBH+rrjRLuV4bKU0zRAENk5qXtw9MA8GA1UdEwEB/wQFMAMBAf8wBQYDK2VwA0EAa2zT"
+        "89O9TlBZa213Ke/2OkwFz3GjRjriURRcb18p4PtiaGbfCY9rn37q1rHZDLYv/0M8P5FV9/B8yZhgxHRwBQ==",
+    ),
+]
+# The key of each certificate in PKCS #8, and other keys in the older forms
+KEYS = [
+    pem(
+        "PRIVATE KEY",
+        "MIICdgIBADANBgkqhkiG9w0BAQEFAASCAmAwggJcAgEAAoGBAPe3sqbMqgitLehOxySxEdg611yY7B5VnbxB4xoOGzYGc1hOh0szzop1vG32"
+        "HZQ6M4Z8+nya8fHb8OOcx2c+H0QguQPYdlUvXEjYTUjbt6rv6tKuG511I+m4hj/783gXZZri7yRi2NT9MDpkxzVKYCrtjyzfq5Kgrs0ShA9j"
+        "yF4xAgMBAAECgYAiMyJfFPKEsCQeZoHn9upXyAfjqNkwdvGIBDCucDQhiVJzZqQXJdfmFcsmA0yiIkbq0mZivaGZmpvvUL3W6yS1paWVLV9s"
+        "izS5GDITpSelqNPHmZukMBxLcQGa4h08zGC8oSkn577WgePIS82E7K6AMqAF/lMk/dgnRztVbR7CgQJBAP2ggHFWAH22/UXbFMk/p9PwU0AD"
+        "jvFctocXwP0QHfo4s8EESpn0C2ojN2X/xZcFcD+C7sAjSy8dY/xDgJwSOD0CQQD6CQqs8BB9GNZpKTXnmIbUo1dwt+vG/WxPKrU2yu/pL107"
+        "jrJf51OgVzEumbGBdfq0YRsV/lbOrY8hfuXpUakFAkBjWaP2wYGfvTapTpBt5QmQ8+sogDxWP8MgWCW4+79CbUO8sDmo5Pgzs2fYBMEZz3+Q"
+        "4XE0wp6I7jJkduzCNkDhAkEAgfbLLsMFvxB2+mhqVXxJsSNKIxPmoSM+9hN76AQqGen9qyRsAT+Lj09jCBbpViKN8s56tr7iPkGmoUGFnfZN"
+        "RQJAJvbGhQs4Uc6VytNlZkJIutLmZ19Hmk8Rx3vbOqUgsk+Zd8/u+eePIrRjZICYrXPrysEzxGYI83aIKv0IL5wr+Q==",
+    ),
+    pem(
+        "RSA PRIVATE KEY",
+        "MIICXQIBAAKBgQDtTFrGXxUCQR+Dfow04p5dtuaoAPSrzlAo8rlPDg9OpwwezK/swN4W43xKKkC34I2fq9+r8ov7FSG482XSSMilJ5gESL5D"
+        "ZIsSYMMiWQgB8lh0wBkIWQc4KkY4Vkc5GO98sxc98b2nZTeJPBPtAiCKX9rEhyrWnB85ZUmay2wcgwIDAQABAoGBAJ3Moay6u+DE56zssVXV"
+        "wVQ2dYoRIKNDTiD8z+fXRKyb/z5YBUEePFHiMtuq32CnjeY5SEMyxo1QTx2LlhFRX0LUkueilhRn9/xYsz3N/vKeKlzAfbL/QL7U014jqfok"
+        "Va2L2JR1PdGEvngxCOldS1+8Bi6f6rsvehZjN0f4VBPpAkEA+BQwRX9K9PcB3jqrOhnGknDBqYSj/6OluW/SSfLq6TRvoa7p5+rKHRFNRqur"
+        "Ls0GfEK9n69BvWOOrO2FxIjYfwJBAPTgC3SiwpHkhr159YrPbKhnULcWWqC2ykneDwXceXoUmMlm3qUoQ4SACEHtxgV2n+f/+7snkDpwL2us"
+        "zZ4WWf0CQQDuaEhzoX9hp7ft36gKMBc7SI104fnRhW2QpjwLwR2sfC4DzdsQe/08rhH7pqLeWT6wUFt3iK++2FyXJ7T0SSb1AkAcDKnjQ12M"
+        "PqQcgiLZMqdcpvD89+eLr0R+r5wC7N1RWZiiwVDRlEofnFbVznm3WH46ofzg1EhWGVGlQNcQu7i1AkBIO89PhPrd3mT6yGAkLa3q5mpZR7yh"
+        "TrKZ+VS6JDIe+iTUFVpVTZ84rkYEI0Rm+a9qI8GTD7TlMMRXhBwCWXV+",
+    ),
+    pem(
+        "PRIVATE KEY",
+        "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgcUaL7oWOR37G+hPVihdvIWc4wPfLrmjl3wR1PHKsCp6hRANCAATRXr/HZPvG"
+        "PylryZMy+dX4zd6G1/zMgTDqHmVVf2t0wIaDR9UPM0P5S7HG5J+oMBaJMCdY65a9lG9tCvi7H39R",
+    ),
+    pem(
+        "EC PRIVATE KEY",
+        "MHcCAQEEIB0JMWwtVRlHTLxbXdMzHBwKQmvc7U+CJXOT9X8AnqSboAoGCCqGSM49AwEHoUQDQgAEmoMtf+WBHe05D0KoMBp32MYd5C/qiWmH"
+        "gekgGHaKe9BfO7fZ0GybKRFF3txWWLVQ1xlpyayjr2xnJ+T8h2/sMQ==",
+    ),
+    pem(
+        "PRIVATE KEY",
+        "MC4CAQAwBQYDK2VwBCIEIOGgR948hlaCIKBuyKPEqUoenUUX6nqZXrziY5B9ikSj",
+    ),
+]
