@@ -15,8 +15,12 @@ use crate::generic::{ATTEMPTS_MAX, check_size};
 use crate::{Registry, Write};
 
 impl Registry {
-    /// `binding` was checked, and has passed admission. Returns `false` if the pod does not exist.
-    pub async fn bind(&self, write: &Write<'_>, name: &str, binding: &Value) -> Result<bool, Status> {
+    pub(crate) async fn bind_pod(
+        &self,
+        write: &Write<'_>,
+        name: &str,
+        binding: &Value,
+    ) -> Result<bool, Status> {
         let (stored, item) = (write.stored(), write.item(name));
         let key = self.storage.key(stored, &item);
         // In a dry run, upstream's errors show the key without the store's prefix.

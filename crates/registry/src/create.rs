@@ -36,8 +36,11 @@ enum Stored {
 }
 
 impl Registry {
-    /// `value` was checked against the schema, and has the namespace of the request.
-    pub async fn create(&self, write: &Write<'_>, mut value: Value) -> Result<Arc<Object>, Status> {
+    pub(crate) async fn create_object(
+        &self,
+        write: &Write<'_>,
+        mut value: Value,
+    ) -> Result<Arc<Object>, Status> {
         begin(write, &mut value);
         let sent = meta::of(&value);
         let has_prefix = !sent.generate_name().is_empty();
@@ -99,10 +102,7 @@ impl Registry {
         status
     }
 
-    /// Creates objects that the server needs, as many per transaction as the store allows. Returns `false` if one of
-    /// them existed; then the other objects of its transaction were not written. The same if one belongs to
-    /// another store than the main one.
-    pub async fn create_together(&self, objects: Vec<(Write<'_>, Value)>) -> Result<bool, Status> {
+    pub(crate) async fn create_objects(&self, objects: Vec<(Write<'_>, Value)>) -> Result<bool, Status> {
         let deadline = Instant::now() + SERVER_TIMEOUT;
         if !objects.iter().all(|(write, _)| self.cacher().is_in_main_store(write.stored())) {
             return Ok(false);

@@ -41,7 +41,7 @@ enum Next {
 }
 
 impl Registry {
-    pub async fn delete(
+    pub(crate) async fn delete_object(
         &self,
         write: &Write<'_>,
         name: &str,
@@ -294,9 +294,11 @@ mod tests {
         let bound = || json!({"metadata": {"name": "a"}, "spec": {"nodeName": "n", "terminationGracePeriodSeconds": 30}});
         let terminating = || {
             let mut pod = bound();
-            meta::of_mut(&mut pod).set_deletion("2026-01-01T00:00:30Z", 30);
+            meta::of_mut(&mut pod).set_deletion("2126-01-01T00:00:30Z", 30);
             pod
         };
+        let mut overdue = bound();
+        meta::of_mut(&mut overdue).set_deletion("2026-01-01T00:00:30Z", 30);
         let waiting = |finalizer: &str| {
             let mut object = json!({"metadata": {"name": "a", "finalizers": [finalizer]}});
             meta::of_mut(&mut object).set_deletion("2026-01-01T00:00:00Z", 0);
@@ -337,6 +339,7 @@ mod tests {
             ("pods", terminating(), grace(60), "leave"),
             ("pods", terminating(), grace(10), "put grace Some(10) finalizers []"),
             ("pods", terminating(), grace(0), "remove"),
+            ("pods", overdue, grace(10), "put grace Some(1) finalizers []"),
             (
                 "namespaces",
                 json!({"metadata": {}, "spec": {"finalizers": ["kubernetes"]}}),

@@ -79,9 +79,12 @@ impl Registry {
         &self.addresses
     }
 
-    /// Lets plugins check and change a body that is not stored as an object: a Binding, an Eviction or a TokenRequest,
-    /// each created under another object's name.
-    pub async fn admit_body(&self, write: &Write<'_>, name: &str, body: &mut Value) -> Result<(), Status> {
+    pub(crate) async fn admit_other_body(
+        &self,
+        write: &Write<'_>,
+        name: &str,
+        body: &mut Value,
+    ) -> Result<(), Status> {
         let attributes = self.attributes(write, Operation::Create, name, None);
         self.mutate_new(&attributes, body).await?;
         self.admission.validate(&attributes, body).await.map(drop)

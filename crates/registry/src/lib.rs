@@ -13,6 +13,7 @@ mod delete;
 mod disabled_fields;
 mod escalation;
 mod generic;
+mod operations;
 mod rules;
 pub mod strategy;
 mod unreadable;

@@ -41,7 +41,7 @@ enum Next {
 }
 
 impl Registry {
-    pub async fn update(
+    pub(crate) async fn update_object(
         &self,
         write: &Write<'_>,
         name: &str,
