@@ -21,6 +21,7 @@ IN_TEXTS = [
     # Below 17, an address is not chosen at random.
     (re.compile(r"\b10\.0\.0\.(?:1[7-9]|[2-9]\d|\d{3})\b"), "<address>"),
     (re.compile(r'("resourceVersion":")\d+'), r"\1<any>"),
+    (re.compile(r"(?<=ResourceVersion in record \()\d+"), "<any>"),
     (re.compile(r"0x[0-9a-f]{8,}"), "<any>"),
     # The whole object that a patch has made, and the place in upstream's code that refuses it.
     (re.compile(r'(?<=Invalid value: )"(?:\{\\"|map\[)(?:[^"\\]|\\.)*"'), "<any>"),

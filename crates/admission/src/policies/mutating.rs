@@ -139,7 +139,7 @@ impl Compiled {
         if kind == Kind::Patch {
             if let Err(error) = patch::json_patch(&mut result, &output) {
                 // A failed `test` operation means that there is nothing to change.
-                let is_test = error.to_string().starts_with("test operation");
+                let is_test = error.to_string().starts_with("testing value");
                 return Ok(if is_test { Ok(object.clone()) } else { Err(MutationError::JsonPatch(error)) });
             }
             let unknown = prune_and_default(&target.resource, target.type_name, &mut result)

@@ -221,19 +221,10 @@ impl<'a> Write<'a> {
     fn check_config(&self, config: &Value) -> Result<(), PatchError> {
         let bad = |message: String| Err(PatchError::BadRequest(message));
         let sent = meta::of(config);
-        if sent.kind() != self.kind {
-            return bad(format!(
-                "invalid object type: {}, Kind={}",
-                versioned(sent.api_version()),
-                sent.kind()
-            ));
-        }
-        if sent.api_version() != self.api_version {
-            return bad(format!(
-                "Incorrect version specified in apply patch. Specified patch version: {}, expected: {}",
-                sent.api_version(),
-                self.api_version
-            ));
+        if (sent.api_version(), sent.kind()) != (self.api_version, self.kind) {
+            let is_readable = sent.api_version().matches('/').count() < 2;
+            let (version, kind) = if is_readable { (sent.api_version(), sent.kind()) } else { ("", "") };
+            return bad(format!("invalid object type: {}, Kind={kind}", versioned(version)));
         }
         if sent.field("managedFields").is_some_and(|fields| !fields.is_null()) {
             return bad("metadata.managedFields must be nil".to_owned());

@@ -171,7 +171,7 @@ fn set_element_order_decides_and_server_items_keep_their_places() {
 fn malformed_strategic_patches_are_refused_and_change_nothing() {
     let live = json!({"metadata": {"finalizers": ["a"]}, "spec": {"containers": [{"name": "a"}]}});
     let table = [
-        (json!([]), "invalid JSON document"),
+        (json!([]), "json: cannot unmarshal array into Go value of type map[string]interface {}"),
         (json!({"spec": {"$patch": "merge"}}), "unknown patch type: \"merge\" in map: {}"),
         (json!({"spec": {"$retainKeys": "x"}}), "invalid patch format of retainKeys"),
         (json!({"spec": {"$retainKeys": ["x"], "nodeName": "n"}}), "invalid patch format of retainKeys"),
@@ -211,11 +211,15 @@ fn json_patches_apply_whole_or_not_at_all() {
         ),
         (
             json!([{"op": "add", "path": "/list/-", "value": 3}, {"op": "test", "path": "/list/0", "value": 9}]),
-            Err("test operation does not apply to /list/0: value did not match"),
+            Err("testing value /list/0 failed: test failed"),
         ),
         (
             json!([{"op": "remove", "path": "/x"}]),
-            Err("remove operation does not apply to /x: path is invalid"),
+            Err("remove operation does not apply: doc is missing path: \"/x\": missing value"),
+        ),
+        (
+            json!([{"op": "test", "path": "/x"}, {"op": "replace", "path": "/x", "value": 1}, {"op": "remove", "path": "/list/-1"}]),
+            Ok(json!({"metadata": {"labels": {"a": "1"}}, "list": [1], "x": 1})),
         ),
         (
             json!([{"op": "move", "from": "/list", "path": "/moved"}]),

@@ -8,7 +8,7 @@ use apimachinery::kinds::{Resource, find_kind};
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
 use apimachinery::structural::object::ReadError;
-use apimachinery::{Object, Value, json, managed_fields, meta};
+use apimachinery::{Object, Value, json, managed_fields, meta, protobuf};
 use apirequest::negotiate;
 use apirequest::options::FieldValidation;
 use bytes::Bytes;
@@ -195,7 +195,20 @@ fn check_type(expected: &Expected, value: &Value, body: &Bytes) -> Result<(), St
     }
     let sent = meta::of(value);
     let (api_version, kind) = (sent.api_version(), sent.kind());
+    if api_version.matches('/').count() > 1 {
+        return Err(unrecognized(expected, &format!("unexpected GroupVersion string: {api_version}"), body));
+    }
     if !["", expected.older, expected.api_version.as_str()].contains(&api_version) {
+        let (kind, version) = (if kind.is_empty() { &expected.kind } else { kind }, sent.version());
+        let is_custom = matches!(&expected.form, Form::Resource(resource) if resource.custom.is_some());
+        // Upstream still knows the types of the beta versions that it has stopped serving.
+        if !is_custom && protobuf::type_name(api_version, kind).is_none() && !version.contains("beta") {
+            return Err(Status::bad_request(format!(
+                "{kind} in version \"{version}\" cannot be handled as a {}: no kind \"{kind}\" is registered for \
+                 version \"{api_version}\"",
+                expected.kind
+            )));
+        }
         return Err(Status::bad_request(format!(
             "the API version in the data ({api_version}) does not match the expected API version ({})",
             expected.api_version

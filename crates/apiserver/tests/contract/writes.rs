@@ -54,7 +54,7 @@ async fn bodies_that_do_not_fit_are_refused_with_upstreams_texts() {
         post(other).await,
         (
             400,
-            "the API version in the data (apps/v1) does not match the expected API version (v1)".to_owned()
+            r#"Pod in version "v1" cannot be handled as a Pod: no kind "Pod" is registered for version "apps/v1""#.to_owned()
         )
     );
     let mut other = pod("a");

@@ -365,10 +365,7 @@ fn kubectl_moves_from_client_side_to_server_side_apply() {
 fn unusable_configurations_are_refused_with_the_field() {
     let table = [
         (json!({"apiVersion": "v1", "kind": "Secret"}), "invalid object type: /v1, Kind=Secret"),
-        (
-            json!({"apiVersion": "v2", "kind": "ConfigMap"}),
-            "Incorrect version specified in apply patch. Specified patch version: v2, expected: v1",
-        ),
+        (json!({"apiVersion": "v2", "kind": "ConfigMap"}), "invalid object type: /v2, Kind=ConfigMap"),
         (
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"managedFields": []}}),
             "metadata.managedFields must be nil",
