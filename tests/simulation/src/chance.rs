@@ -13,22 +13,24 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use wal::sim_disk::crash::Random;
 
-/// The time at the start of a simulation, in nanoseconds since 1970.
-const REALTIME_NS: u64 = 1_800_000_000 * 1_000_000_000;
 const MONOTONIC_NS: u64 = 1_000_000 * 1_000_000_000;
 
 thread_local! {
     static NOW_NS: Cell<Option<u64>> = const { Cell::new(None) };
+    /// The wall clock's time at the start, in nanoseconds since 1970.
+    static REALTIME_NS: Cell<u64> = const { Cell::new(0) };
     /// Largest error of the wall clock in seconds, and the state of the generator that draws each error.
     static WALL: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Makes this thread's randomness follow from the seed, and its wall clock wrong by up to this many seconds.
-pub(crate) fn seed(seed: u64, wall_wrong_s_max: u64) {
+/// Makes this thread's randomness follow from the seed, and its wall clock start at `wall_s`, wrong by up to
+/// `wall_wrong_s_max`.
+pub(crate) fn seed(seed: u64, wall_s: u64, wall_wrong_s_max: u64) {
     // The linker would leave this file out if nothing used its symbols.
     std::hint::black_box((getrandom as *const () as usize, clock_gettime as *const () as usize));
     STATE.set(Some(seed));
+    REALTIME_NS.set(wall_s * 1_000_000_000);
     WALL.set((wall_wrong_s_max, seed));
     set_now_ms(0);
 }
@@ -49,12 +51,12 @@ pub(crate) fn set_now_ms(now_ms: u64) {
 fn wall_ns() -> u64 {
     let (wrong_s_max, state) = WALL.get();
     if wrong_s_max == 0 {
-        return REALTIME_NS;
+        return REALTIME_NS.get();
     }
     let mut random = Random(state);
     let wrong_s = random.below(2 * wrong_s_max + 1);
     WALL.set((wrong_s_max, random.0));
-    REALTIME_NS + wrong_s * 1_000_000_000 - wrong_s_max * 1_000_000_000
+    REALTIME_NS.get() + wrong_s * 1_000_000_000 - wrong_s_max * 1_000_000_000
 }
 
 /// Replaces the C library's function of this name.

@@ -95,7 +95,11 @@ pub fn run_after(
     let trace = Trace::new(keep == Keep::All);
     let (plan, inner) = (plan.clone(), trace.clone());
     let running = std::thread::Builder::new().name(format!("seed {}", plan.seed)).spawn(move || {
-        chance::seed(plan.seed, plan.clocks.as_ref().map_or(0, |clocks| clocks.wall_wrong_s_max));
+        chance::seed(
+            plan.seed,
+            1_800_000_000,
+            plan.clocks.as_ref().map_or(0, |clocks| clocks.wall_wrong_s_max),
+        );
         first();
         let _listening = inner.listen();
         Run::new(plan, inner.clone()).go()

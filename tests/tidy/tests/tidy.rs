@@ -147,6 +147,7 @@ const OUTSIDE: &[&str] = &["wire", "apimachinery", "kubeclient", "harness"];
 const INSIDE_TESTS: &[(&str, &[&str])] = &[
     ("crash", &["wal", "mvcc", "replica"]),
     ("simulation", &["wal", "mvcc", "replica", "store", "wire", "faults"]),
+    ("histories", &["wal", "replica", "store", "apiserver", "controllers"]),
     ("fuzz", &["wal", "mvcc", "bolt", "replica", "store", "cel"]),
 ];
 

@@ -1,0 +1,153 @@
+//! A HorizontalPodAutoscaler. Custom resources stand in for the APIs of resource metrics and of external metrics.
+//!
+//! Our period is fixed and upstream's is shortened, so windows and periods either end at once or outlast the run.
+
+use kubeclient::Value;
+use serde_json::json;
+
+use super::workloads::*;
+use crate::family::{Family, Manager, Scene};
+use crate::kubelet::Fate;
+use crate::step::{Request, Verb};
+
+pub(super) const FAMILY: Family = Family { name: "autoscaler", manager: &AUTOSCALING, steps: 22, generate };
+
+const KIND: &str = "HorizontalPodAutoscaler";
+const TARGET: &str = "StatefulSet";
+const AUTOSCALING: Manager = Manager {
+    name: "autoscaling",
+    controllers: "horizontalpodautoscaling,statefulset,garbagecollector",
+    flags: &["--horizontal-pod-autoscaler-sync-period=1s"],
+    kinds: &[KIND, TARGET, "Pod"],
+    setup: metrics_apis,
+    blur,
+    quiet_ms: 2300,
+    our_quiet_ms: 16_000,
+    histories_max: 40,
+};
+
+fn metrics_apis() -> Vec<Request> {
+    let definition = |(group, plural, kind): (&str, &str, &str)| {
+        let schema =
+            json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+        let object = json!({
+            "metadata": {"annotations": {"api-approved.kubernetes.io": "unapproved, for tests"}},
+            "spec": {"group": group, "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
+                     "versions": [{"name": "v1beta1", "served": true, "storage": true, "schema": schema}]}});
+        Request::with_object(Verb::Create, "CustomResourceDefinition", &format!("{plural}.{group}"), object)
+    };
+    [("metrics.k8s.io", "pods", "PodMetrics"), ("external.metrics.k8s.io", "queue", "ExternalMetricValue")]
+        .map(definition)
+        .to_vec()
+}
+
+fn generate(scene: &mut Scene) {
+    if run_kubelet(scene, &[Fate::Available, Fate::Available, Fate::Available, Fate::Unready, Fate::Pending])
+    {
+        return;
+    }
+    if scene.number == 0 {
+        return create_target(scene);
+    }
+    let Some(scaler) = scene.get(KIND, NAME) else {
+        (0..2).for_each(|ordinal| measure_pod(scene, ordinal));
+        measure_queue(scene);
+        let spec = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": TARGET, "name": NAME},
+                          "minReplicas": 1 + scene.below(2), "maxReplicas": 2 + scene.below(5), "metrics": metrics(scene)});
+        return scene.create(KIND, NAME, json!({"spec": spec}));
+    };
+    // The default window of five minutes would end in virtual time.
+    let needs_behavior = scaler["spec"]["behavior"].is_null() && scene.number > 3;
+    match scene.below(20) {
+        choice if choice < 2 || needs_behavior => {
+            let behavior = json!({"scaleUp": rules(scene), "scaleDown": rules(scene)});
+            change_spec(scene, KIND, json!({"behavior": behavior}));
+        }
+        2..=7 => {
+            let ordinal = scene.below(scene.all("Pod").len() + 1);
+            measure_pod(scene, ordinal);
+        }
+        8..=10 => measure_queue(scene),
+        11..=14 => {
+            let metrics = metrics(scene);
+            change_spec(scene, KIND, json!({"metrics": metrics}));
+        }
+        15 | 16 => {
+            let replicas = scene.below(8);
+            change_spec(scene, TARGET, json!({"replicas": replicas}));
+        }
+        17 => {
+            let bounds = json!({"minReplicas": 1 + scene.below(3), "maxReplicas": 3 + scene.below(4)});
+            change_spec(scene, KIND, bounds);
+        }
+        18 => change_fate(scene, &[Fate::Available, Fate::Unready]),
+        _ => {
+            let target = json!([{"kind": "Unknown", "name": NAME}, {"kind": TARGET, "name": "gone"}]);
+            let target = scene.one_of(target);
+            change_spec(scene, KIND, json!({"scaleTargetRef": target}));
+            scene.then();
+            change_spec(scene, KIND, json!({"scaleTargetRef": {"kind": TARGET, "name": NAME}}));
+        }
+    }
+}
+
+fn create_target(scene: &mut Scene) {
+    let mut set = workload(json!({"replicas": 2, "podManagementPolicy": "Parallel"}));
+    let requests = json!({"requests": {"cpu": "100m", "memory": "64Mi"}});
+    let pod = &mut set["spec"]["template"]["spec"];
+    pod["containers"][0]["resources"] = requests.clone();
+    match scene.below(5) {
+        0 => pod["resources"] = json!({"requests": {"cpu": "200m"}}),
+        1 => {
+            pod["initContainers"] =
+                json!([{"name": "side", "image": "a", "restartPolicy": "Always", "resources": requests}])
+        }
+        2 => pod["initContainers"] = json!([{"name": "side", "image": "a", "restartPolicy": "Always"}]),
+        _ => {}
+    }
+    scene.create(TARGET, NAME, set);
+}
+
+fn measure_pod(scene: &mut Scene, ordinal: usize) {
+    let usage = json!({"cpu": scene.pick(&["5m", "30m", "50m", "54m", "80m", "200m"]),
+                       "memory": scene.pick(&["8Mi", "32Mi", "100Mi"])});
+    let object = json!({"metadata": {"labels": {"app": NAME}}, "timestamp": "<t-60>", "window": "30s",
+                        "containers": [{"name": "c", "usage": usage}]});
+    scene.send([Request::with_object(Verb::Apply, "PodMetrics", &format!("{NAME}-{ordinal}"), object)]);
+}
+
+fn measure_queue(scene: &mut Scene) {
+    let object = json!({"metricName": "queue", "timestamp": "<t-60>", "value": scene.pick(&["0", "5", "10", "21", "45"])});
+    scene.send([Request::with_object(Verb::Apply, "ExternalMetricValue", "one", object)]);
+}
+
+fn metrics(scene: &mut Scene) -> Value {
+    let percent = json!({"type": "Utilization", "averageUtilization": 50});
+    let average = |amount: &str| json!({"type": "AverageValue", "averageValue": amount});
+    let total = json!({"type": "Value", "value": "10"});
+    let container = scene.pick(&["c", "c", "none"]);
+    let selector = scene.one_of(json!([null, null, {"matchLabels": {"no": "match"}}]));
+    let (queue, custom) = (json!({"name": "queue", "selector": selector}), json!({"name": "custom"}));
+    let described = json!({"apiVersion": "apps/v1", "kind": TARGET, "name": NAME});
+    let all = json!([
+        {"type": "Resource", "resource": {"name": "cpu", "target": percent}},
+        {"type": "Resource", "resource": {"name": "cpu", "target": percent}},
+        {"type": "Resource", "resource": {"name": "memory", "target": percent}},
+        {"type": "Resource", "resource": {"name": "memory", "target": average("32Mi")}},
+        {"type": "ContainerResource", "containerResource": {"name": "cpu", "container": container, "target": percent}},
+        {"type": "ContainerResource", "containerResource": {"name": "cpu", "container": "c", "target": average("50m")}},
+        {"type": "External", "external": {"metric": queue, "target": total}},
+        {"type": "External", "external": {"metric": queue, "target": average("10")}},
+        {"type": "Pods", "pods": {"metric": custom, "target": average("10")}},
+        {"type": "Object", "object": {"metric": custom, "describedObject": described,
+                                      "target": scene.pick(&[total.clone(), average("10")])}}]);
+    (0..=scene.below(2)).map(|_| scene.one_of(all.clone())).collect()
+}
+
+fn rules(scene: &mut Scene) -> Value {
+    let policies = json!([{"type": "Pods", "value": 1 + scene.below(2), "periodSeconds": 1800},
+                          {"type": "Percent", "value": scene.pick(&[50, 100]), "periodSeconds": 1800}]);
+    json!({"stabilizationWindowSeconds": scene.pick(&[0, 0, 0, 3600]), "policies": policies,
+           "selectPolicy": scene.pick(&["Max", "Max", "Max", "Min", "Disabled"]),
+           "tolerance": scene.one_of(json!([null, "0.0005", "0.7"]))})
+}

@@ -1,0 +1,110 @@
+//! A Deployment.
+
+use kubeclient::Value;
+use serde_json::json;
+
+use super::workloads::*;
+use crate::family::{Family, Scene};
+use crate::kubelet::{Fate, MIN_READY_S};
+use crate::step::{Request, Verb};
+
+pub(super) const FAMILY: Family = Family { name: "deployment", manager: &MANAGER, steps: 30, generate };
+
+const KIND: &str = "Deployment";
+/// Does not end during a run.
+const DEADLINE_S: i64 = 2 * MIN_READY_S;
+
+fn generate(scene: &mut Scene) {
+    if run_kubelet(scene, &[Fate::Available, Fate::Available, Fate::Available, Fate::Ready, Fate::Unready]) {
+        return;
+    }
+    let Some(deployment) = scene.get(KIND, NAME) else {
+        let spec = json!({
+            "replicas": 1 + scene.below(4), "strategy": strategy(scene), "paused": scene.chance(8),
+            "revisionHistoryLimit": scene.pick(&[0, 1, 10, i32::MAX]),
+            "minReadySeconds": scene.pick(&[0, 0, MIN_READY_S]),
+            "progressDeadlineSeconds": scene.pick(&[DEADLINE_S, DEADLINE_S, DEADLINE_S, i32::MAX.into()])});
+        return scene.create(KIND, NAME, workload(spec));
+    };
+    let is_paused = deployment["spec"]["paused"] == true;
+    match scene.below(34) {
+        0..=6 => change_image(scene, KIND),
+        7..=11 => {
+            let replicas = scene.below(7);
+            change_spec(scene, KIND, json!({"replicas": replicas}));
+        }
+        12..=15 => heal_pod(scene),
+        16 => change_fate(scene, &[Fate::Unready, Fate::Unknown, Fate::Exited(1)]),
+        17 => disturb_pod(scene),
+        18 | 19 => change_spec(scene, KIND, json!({"paused": !is_paused})),
+        20 => {
+            let strategy = strategy(scene);
+            change_spec(scene, KIND, json!({"strategy": strategy}));
+        }
+        21 => {
+            let spec = scene.one_of(json!([
+                {"minReadySeconds": 0}, {"minReadySeconds": MIN_READY_S}, {"revisionHistoryLimit": 0},
+                {"progressDeadlineSeconds": i32::MAX}, {"progressDeadlineSeconds": DEADLINE_S}]));
+            change_spec(scene, KIND, spec);
+        }
+        22 => annotate(scene, "kubernetes.io/change-cause", &format!("step {}", scene.number)),
+        23 | 24 => {
+            let revision = scene.pick(&["0", "0", "1", "2", "9"]);
+            annotate(scene, "deprecated.deployment.rollback.to", revision);
+        }
+        25 | 26 => miss_deadline(scene, &deployment),
+        27 | 28 => {
+            let writes = ["CREATE.pods", "DELETE.pods", "CREATE.replicasets", "UPDATE.replicasets"];
+            toggle_refusal(scene, &writes);
+        }
+        29..=31 => disturb_set(scene),
+        32 => delete_owner(scene, KIND, &deployment),
+        _ if is_paused => change_spec(scene, KIND, json!({"paused": false})),
+        _ => {}
+    }
+}
+
+fn strategy(scene: &mut Scene) -> Value {
+    let (surge, unavailable) = scene.pick(&[
+        (json!("25%"), json!("25%")),
+        (json!(0), json!("10%")),
+        (json!(1), json!(0)),
+        (json!(2), json!(1)),
+        (json!("100%"), json!(9)),
+    ]);
+    match scene.chance(25) {
+        true => json!({"type": "Recreate", "rollingUpdate": null}),
+        false => {
+            json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}})
+        }
+    }
+}
+
+fn annotate(scene: &mut Scene, key: &str, value: &str) {
+    scene.patch(KIND, NAME, json!({"metadata": {"annotations": {key: value}}}));
+}
+
+/// Dates the last progress back.
+fn miss_deadline(scene: &mut Scene, deployment: &Value) {
+    if deployment["status"]["conditions"].to_string().contains("ReplicaSetUpdated") {
+        scene.patch_status(
+            KIND,
+            NAME,
+            json!({"conditions": [{"type": "Progressing", "lastUpdateTime": "<t-200000>"}]}),
+        );
+    }
+}
+
+fn disturb_set(scene: &mut Scene) {
+    let Some(set) = scene.any("ReplicaSet", |_| true) else { return };
+    match scene.below(6) {
+        0 => scene.delete("ReplicaSet", name_of(&set), "Background"),
+        1 | 2 => relabel(scene, "ReplicaSet", &set),
+        3 => orphan(scene, "ReplicaSet", &set),
+        4 => toggle_hold(scene, "ReplicaSet", &set),
+        _ => {
+            let scale = json!({"spec": {"replicas": scene.below(4)}});
+            scene.send([Request::new(Verb::MergePatch, "ReplicaSet", name_of(&set), scale).to("scale")]);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! A StatefulSet, mostly with claims.
+
+use kubeclient::Value;
+use serde_json::json;
+
+use super::workloads::*;
+use crate::family::{Family, Scene};
+use crate::kubelet::{Fate, MIN_READY_S};
+
+pub(super) const FAMILY: Family = Family { name: "stateful-set", manager: &MANAGER, steps: 34, generate };
+
+const KIND: &str = "StatefulSet";
+const CLAIM: &str = "PersistentVolumeClaim";
+const FATES: &[Fate] = &[
+    Fate::Pending,
+    Fate::Unready,
+    Fate::Ready,
+    Fate::Available,
+    Fate::Available,
+    Fate::Available,
+    Fate::Available,
+    Fate::Available,
+    Fate::Available,
+];
+
+fn generate(scene: &mut Scene) {
+    if run_kubelet(scene, FATES) {
+        return;
+    }
+    let Some(set) = scene.get(KIND, NAME) else { return create(scene) };
+    if let Some(claim) = scene.any(CLAIM, is_terminating).filter(|_| scene.chance(40)) {
+        // In place of the controller that protects claims.
+        scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"finalizers": null}}));
+        return then_poke(scene);
+    }
+    match scene.below(36) {
+        0..=5 => change_image(scene, KIND),
+        6..=10 => {
+            let replicas = scene.below(5);
+            change_spec(scene, KIND, json!({"replicas": replicas}));
+        }
+        11..=17 => heal_pod(scene),
+        18 | 19 => change_fate(scene, &[Fate::Unready, Fate::Exited(0), Fate::Exited(1)]),
+        20..=22 => disturb_pod(scene),
+        23 | 24 => {
+            let strategy = strategy(scene);
+            change_spec(scene, KIND, json!({"updateStrategy": strategy}));
+        }
+        25 | 26 => {
+            let retention = retention(scene);
+            change_spec(scene, KIND, json!({"persistentVolumeClaimRetentionPolicy": retention}));
+        }
+        27 => {
+            let start = scene.below(3);
+            change_spec(scene, KIND, json!({"ordinals": {"start": start}}));
+        }
+        28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "CREATE.persistentvolumeclaims"]),
+        29 | 30 => disturb_claim(scene),
+        31 => disturb_revision(scene),
+        32 => {
+            let Some(pod) = scene.any("Pod", is_active) else { return };
+            let labels =
+                json!({"statefulset.kubernetes.io/pod-name": null, "apps.kubernetes.io/pod-index": null});
+            scene.patch("Pod", name_of(&pod), json!({"metadata": {"labels": labels}}));
+        }
+        33 => {
+            let name = scene.pick(&["web-3", "web-7", "web-x"]);
+            scene.create("Pod", name, template());
+        }
+        34 => scene.patch_status(KIND, NAME, json!({"conditions": [{"type": "Checked", "status": "True"}]})),
+        _ => {
+            // Upstream creates the revisions of a terminating set again while the garbage collector deletes them.
+            scene.undetermined_from_now_on("ControllerRevision");
+            delete_owner(scene, KIND, &set);
+        }
+    }
+}
+
+fn create(scene: &mut Scene) {
+    let mut set = workload(json!({
+        "replicas": 1 + scene.below(3), "serviceName": scene.pick(&["", "service"]),
+        "podManagementPolicy": scene.pick(&["OrderedReady", "Parallel"]), "updateStrategy": strategy(scene),
+        "revisionHistoryLimit": scene.pick(&[-1, 0, 1, 10]), "minReadySeconds": scene.pick(&[0, 0, MIN_READY_S]),
+        "persistentVolumeClaimRetentionPolicy": retention(scene)}));
+    set["spec"]["template"]["spec"]["subdomain"] = json!("own");
+    set["spec"]["template"]["spec"]["volumes"] =
+        json!([{"name": "data", "emptyDir": {}}, {"name": "tmp", "emptyDir": {}}]);
+    if scene.chance(75) {
+        let labels = scene.one_of(json!([null, {"role": "data"}]));
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        set["spec"]["volumeClaimTemplates"] =
+            json!([{"metadata": {"name": "data", "labels": labels}, "spec": spec}]);
+    }
+    scene.create(KIND, NAME, set);
+}
+
+fn strategy(scene: &mut Scene) -> Value {
+    let partition = scene.pick(&[0, 0, 1, 2, 5]);
+    match scene.below(6) {
+        0 => json!({"type": "OnDelete", "rollingUpdate": null}),
+        1 => json!({"type": "RollingUpdate", "rollingUpdate": null}),
+        _ => json!({"type": "RollingUpdate", "rollingUpdate": {"partition": partition}}),
+    }
+}
+
+fn retention(scene: &mut Scene) -> Value {
+    json!({"whenScaled": scene.pick(&["Retain", "Delete"]), "whenDeleted": scene.pick(&["Retain", "Delete"])})
+}
+
+fn disturb_claim(scene: &mut Scene) {
+    let Some(claim) = scene.any(CLAIM, |claim| !is_terminating(claim)) else { return };
+    let Some(namespace) = scene.get("Namespace", &scene.namespace) else { return };
+    let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": scene.namespace,
+                       "uid": namespace["metadata"]["uid"], "controller": scene.chance(60)});
+    match scene.chance(40) {
+        true => scene.delete(CLAIM, name_of(&claim), "Background"),
+        false => scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"ownerReferences": [owner]}})),
+    }
+    then_poke(scene);
+}
+
+fn disturb_revision(scene: &mut Scene) {
+    let Some(revision) = scene.any("ControllerRevision", |_| true) else { return };
+    match scene.below(3) {
+        0 => scene.delete("ControllerRevision", name_of(&revision), "Background"),
+        1 => orphan(scene, "ControllerRevision", &revision),
+        _ => relabel(scene, "ControllerRevision", &revision),
+    }
+    then_poke(scene);
+}

@@ -1,0 +1,29 @@
+//! Runs generated histories of objects on kube-controller-manager and on our controllers, and compares them.
+//!
+//! README.md says how it is used, and what is compared.
+
+// What happens.
+mod families;
+mod family;
+mod kubelet;
+mod resources;
+mod step;
+
+// Running a history, and what it shows.
+mod names;
+mod observer;
+mod run;
+
+// The two sides.
+#[expect(dead_code, reason = "only the simulation takes fingerprints")]
+#[path = "../../simulation/src/chance.rs"]
+mod chance;
+mod ours;
+mod upstream;
+
+mod check;
+mod comparison;
+mod recording;
+
+pub use check::{Report, check};
+pub use recording::{Recording, read, record, record_again};

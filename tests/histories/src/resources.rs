@@ -1,0 +1,56 @@
+//! The kinds that histories write and observe.
+
+use kubeclient::{Api, Client};
+
+pub(crate) struct Resource {
+    pub(crate) kind: &'static str,
+    pub(crate) api_version: &'static str,
+    plural: &'static str,
+    is_namespaced: bool,
+}
+
+const fn namespaced(kind: &'static str, api_version: &'static str, plural: &'static str) -> Resource {
+    Resource { kind, api_version, plural, is_namespaced: true }
+}
+
+const fn cluster_wide(kind: &'static str, api_version: &'static str, plural: &'static str) -> Resource {
+    Resource { kind, api_version, plural, is_namespaced: false }
+}
+
+const ADMISSION: &str = "admissionregistration.k8s.io/v1";
+
+const RESOURCES: &[Resource] = &[
+    namespaced("ControllerRevision", "apps/v1", "controllerrevisions"),
+    namespaced("CronJob", "batch/v1", "cronjobs"),
+    cluster_wide("CustomResourceDefinition", "apiextensions.k8s.io/v1", "customresourcedefinitions"),
+    namespaced("DaemonSet", "apps/v1", "daemonsets"),
+    namespaced("Deployment", "apps/v1", "deployments"),
+    namespaced("Event", "v1", "events"),
+    namespaced("ExternalMetricValue", "external.metrics.k8s.io/v1beta1", "queue"),
+    namespaced("HorizontalPodAutoscaler", "autoscaling/v2", "horizontalpodautoscalers"),
+    namespaced("Job", "batch/v1", "jobs"),
+    cluster_wide("Namespace", "v1", "namespaces"),
+    cluster_wide("Node", "v1", "nodes"),
+    namespaced("PersistentVolumeClaim", "v1", "persistentvolumeclaims"),
+    namespaced("Pod", "v1", "pods"),
+    namespaced("PodDisruptionBudget", "policy/v1", "poddisruptionbudgets"),
+    namespaced("PodMetrics", "metrics.k8s.io/v1beta1", "pods"),
+    namespaced("ReplicaSet", "apps/v1", "replicasets"),
+    namespaced("ReplicationController", "v1", "replicationcontrollers"),
+    namespaced("StatefulSet", "apps/v1", "statefulsets"),
+    cluster_wide("ValidatingAdmissionPolicy", ADMISSION, "validatingadmissionpolicies"),
+    cluster_wide("ValidatingAdmissionPolicyBinding", ADMISSION, "validatingadmissionpolicybindings"),
+];
+
+impl Resource {
+    pub(crate) fn of(kind: &str) -> &'static Resource {
+        let found = RESOURCES.iter().find(|resource| resource.kind == kind);
+        found.unwrap_or_else(|| panic!("resources.rs lacks the kind {kind:?}"))
+    }
+
+    /// In all namespaces if `namespace` is empty.
+    pub(crate) fn api(&self, client: &Client, namespace: &str) -> Api {
+        let api = client.api_of(self.api_version, self.plural);
+        if self.is_namespaced && !namespace.is_empty() { api.namespace(namespace) } else { api }
+    }
+}

@@ -1,0 +1,207 @@
+//! Runs histories in a cluster, ours or the real one: all take their next step, and then the controllers come to rest.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::meta;
+use apimachinery::views::View;
+use apimachinery::views::corev1::Event;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use kubeclient::{Client, Informer, InformerEvent, InformerOptions, Value};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::family::{Family, Manager, Scene};
+use crate::kubelet;
+use crate::observer::{Observation, Observer, objects};
+use crate::recording::{RecordedStep, Recording};
+use crate::resources::Resource;
+use crate::step::{Action, Request, Step, Verb};
+
+const HISTORIES_AT_ONCE: usize = 8;
+/// Controllers that have not come to rest after this time never will.
+const UNREST_MAX: Duration = Duration::from_secs(900);
+/// For shared objects to take effect.
+const SETUP_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct History {
+    pub(crate) family: &'static Family,
+    pub(crate) seed: u64,
+    /// `None`: the family's generator makes them.
+    pub(crate) steps: Option<VecDeque<Step>>,
+}
+
+struct Running {
+    history: History,
+    scene: Scene,
+    recording: Recording,
+    /// At the last rest.
+    state: Observation,
+}
+
+struct Cluster {
+    client: Client,
+    /// By the name of the history.
+    observers: Mutex<HashMap<String, Observer>>,
+    last_change: Mutex<Instant>,
+}
+
+/// The controllers are at rest if nothing has changed for `quiet`, and `is_idle` finds no work in their queues.
+pub(crate) async fn run(
+    client: Client,
+    histories: Vec<History>,
+    start_s: i64,
+    quiet: Duration,
+    is_idle: impl AsyncFn() -> Result<bool>,
+) -> Result<Vec<Recording>> {
+    let manager = histories.first().context("no history")?.family.manager;
+    let start = |history: History| {
+        let family = history.family.name.to_owned();
+        let recording = Recording { family, seed: history.seed, start_s, steps: Vec::new() };
+        Running { history, scene: Scene::new(&recording.name()), recording, state: Observation::new() }
+    };
+    let mut all: Vec<Running> = histories.into_iter().map(start).collect();
+    let observers = all.iter().map(|each| (each.recording.name(), Observer::new(start_s))).collect();
+    let cluster =
+        Arc::new(Cluster { client, observers: Mutex::new(observers), last_change: Instant::now().into() });
+    let _watches = cluster.watch(manager);
+    let namespaces = all
+        .iter()
+        .map(|each| Request::with_object(Verb::Create, "Namespace", &each.scene.namespace, json!({})));
+    for request in (manager.setup)().into_iter().chain(namespaces) {
+        request.send(&cluster.client, "").await?;
+    }
+    sleep(SETUP_TIME).await;
+    cluster.wait_for_rest(quiet, &is_idle).await?;
+    loop {
+        let steps: Vec<(&mut Running, Step)> =
+            all.iter_mut().filter_map(|each| each.next_step().map(|step| (each, step))).collect();
+        let Some(wait_s) = steps.iter().map(|(_, step)| step.wait_s).max() else { break };
+        let acting = stream::iter(&steps).map(|(each, step)| cluster.act(each, step));
+        acting.buffer_unordered(HISTORIES_AT_ONCE).try_collect::<()>().await?;
+        sleep(Duration::from_secs(wait_s)).await;
+        cluster.wait_for_rest(quiet, &is_idle).await?;
+        for (each, step) in steps {
+            let state = cluster.observer(&each.scene.namespace, |observer| {
+                observer.rest();
+                observer.state.clone()
+            });
+            each.recording.steps.push(RecordedStep::between(step, &each.state, &state));
+            each.state = state;
+        }
+    }
+    Ok(all.into_iter().map(|each| each.recording).collect())
+}
+
+impl Running {
+    fn next_step(&mut self) -> Option<Step> {
+        match &mut self.history.steps {
+            Some(steps) => steps.pop_front(),
+            None => self.scene.next_step(self.history.family, &self.state),
+        }
+    }
+
+    fn requests(&self, action: &Action) -> Vec<Request> {
+        let pods = objects(&self.state, "Pod");
+        match action {
+            Action::Request(request) => vec![request.clone()],
+            Action::StartPods(fates) => {
+                let new = pods.filter(|pod| kubelet::is_new(pod)).zip(fates.iter().cycle());
+                new.flat_map(|(pod, fate)| kubelet::set_fate(pod, *fate)).collect()
+            }
+            Action::FinishPods => {
+                pods.filter(|pod| kubelet::is_stopping(pod)).flat_map(kubelet::finish).collect()
+            }
+        }
+    }
+}
+
+impl Cluster {
+    fn observer<T>(&self, history: &str, work: impl FnOnce(&mut Observer) -> T) -> T {
+        work(self.observers.lock().get_mut(history).expect("each history has an observer"))
+    }
+
+    fn watch(self: &Arc<Self>, manager: &Manager) -> JoinSet<()> {
+        let mut watches = JoinSet::new();
+        for &kind in manager.kinds.iter().chain(&["Event"]) {
+            let api = Resource::of(kind).api(&self.client, "");
+            let mut informer = Informer::start(api, InformerOptions::default(), CancellationToken::new());
+            let cluster = self.clone();
+            watches.spawn(async move {
+                while let Some(change) = informer.next().await {
+                    cluster.see(kind, change);
+                }
+            });
+        }
+        watches
+    }
+
+    fn see(&self, kind: &'static str, change: InformerEvent) {
+        let (object, is_new, is_removed) = match change {
+            InformerEvent::Applied { object, old, .. } => (object, old.is_none(), false),
+            InformerEvent::Deleted { object } => (object, false, true),
+            InformerEvent::Synced => return,
+        };
+        let is_event = kind == "Event";
+        // A controller whose writes are refused repeats its events for ever.
+        if is_new || !is_event {
+            *self.last_change.lock() = Instant::now();
+        }
+        let mut observers = self.observers.lock();
+        let history = histories_of(&object, is_event).find(|name| observers.contains_key(*name));
+        match history.and_then(|name| observers.get_mut(name)) {
+            Some(observer) if is_event => observer.see_event(object),
+            Some(observer) => observer.see_object(kind, object, is_removed),
+            None => {}
+        }
+    }
+
+    async fn act(&self, running: &Running, step: &Step) -> Result<()> {
+        let history = &running.scene.namespace;
+        for (number, action) in step.actions.iter().enumerate() {
+            for request in running.requests(action) {
+                let text = serde_json::to_string(&request)?;
+                let request: Request =
+                    serde_json::from_str(&self.observer(history, |observer| observer.names.resolve(&text)))?;
+                let Err(error) = request.send(&self.client, history).await else { continue };
+                let Some(status) = error.status() else { bail!("{history}: {text}: {error}") };
+                // The kubelet comes too late for a pod that a controller has just deleted.
+                if matches!(action, Action::Request(_)) {
+                    let key = format!("Request/{}.{number}", running.recording.steps.len());
+                    self.observer(history, |observer| observer.state.insert(key, json!(status.code)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_for_rest(&self, quiet: Duration, is_idle: &impl AsyncFn() -> Result<bool>) -> Result<()> {
+        let began = Instant::now();
+        let mut since = began;
+        loop {
+            ensure!(began.elapsed() < UNREST_MAX, "the controllers do not come to rest");
+            sleep_until(since + quiet).await;
+            let is_quiet = || *self.last_change.lock() <= since;
+            since = match is_quiet() {
+                true if is_idle().await? && is_quiet() => return Ok(()),
+                true => Instant::now(),
+                false => *self.last_change.lock(),
+            };
+        }
+    }
+}
+
+/// The names of the histories that an object may belong to: its namespace, or a beginning of its name.
+fn histories_of(object: &Value, is_event: bool) -> impl Iterator<Item = &str> {
+    let (about, meta) = (Event::of(object).involved_object(), meta::of(object));
+    let (namespace, name) =
+        if is_event { (about.namespace(), about.name()) } else { (meta.namespace(), meta.name()) };
+    let text = if namespace.is_empty() { name } else { namespace };
+    text.match_indices('-').map(|(end, _)| &text[..end]).chain([text])
+}
