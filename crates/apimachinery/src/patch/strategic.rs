@@ -121,7 +121,7 @@ impl<'s> Merge<'s> {
                         *old = self.list(std::mem::take(old), new, &facts)?;
                         continue;
                     }
-                    without_directives(Value::Array(new))
+                    Some(Value::Array(new))
                 }
                 (_, value) => without_directives(value),
             };
@@ -215,10 +215,8 @@ impl<'s> Merge<'s> {
             match known.get(&Scalar(key.clone())).and_then(|index| merged.get_mut(*index)) {
                 Some(Value::Object(old)) => self.map(old, item, facts.shape)?,
                 _ => {
-                    if let Some(item) = without_directives(Value::Object(item)) {
-                        known.insert(Scalar(key), merged.len());
-                        merged.push(item);
-                    }
+                    known.insert(Scalar(key), merged.len());
+                    merged.push(Value::Object(item));
                 }
             }
         }
@@ -295,20 +293,15 @@ fn delete_scalars(live: &mut Map<String, Value>, list: &str, gone: &Value) -> Re
     Ok(())
 }
 
-/// The new value without nulls and directives. `None` if the directives delete it.
+/// A value that has nothing to merge with, without its nulls and without the maps that have a `$patch`. As upstream,
+/// other directives stay, and are unknown fields.
 fn without_directives(value: Value) -> Option<Value> {
     match value {
         Value::Object(fields) => {
-            if fields.get(DIRECTIVE).is_some_and(|directive| directive != "replace") {
+            if fields.contains_key(DIRECTIVE) {
                 return None;
             }
-            let fields = fields.into_iter().filter(|(key, value)| {
-                let is_directive = key == DIRECTIVE
-                    || key == RETAIN_KEYS
-                    || key.starts_with(DELETE_PREFIX)
-                    || key.starts_with(ORDER_PREFIX);
-                !value.is_null() && !is_directive
-            });
+            let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
             let fields = fields.filter_map(|(key, value)| Some((key, without_directives(value)?)));
             Some(Value::Object(fields.collect()))
         }

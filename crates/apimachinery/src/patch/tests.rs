@@ -110,9 +110,9 @@ fn lists_merge_by_key() {
                 json!({"metadata": {"finalizers": ["c", "a"]}}),
             ),
             (
-                "new values lose directives and nulls",
+                "new values lose nulls and maps with `$patch`",
                 json!({}),
-                json!({"spec": {"volumes": [{"name": "v", "emptyDir": null, "$retainKeys": ["name"]}, {"name": "w", "$patch": "delete"}]}}),
+                json!({"spec": {"volumes": [{"name": "v", "emptyDir": null}, {"name": "w", "$patch": "delete"}]}}),
                 json!({"spec": {"volumes": [{"name": "v"}]}}),
             ),
         ],
