@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::groups::core::pod;
 use crate::kinds::Resource;
-use crate::schema::Schema;
+use crate::schema::{Kind, Schema};
 use crate::views::View;
 use crate::{Value, groups, json, structural};
 
@@ -16,6 +16,16 @@ pub fn apply(resource: &Resource, value: &mut Value) {
     match &resource.custom {
         Some(custom) => structural::object::complete(custom.schema(), value),
         None => apply_type(resource.type_name, value),
+    }
+}
+
+/// The same for the status alone.
+pub fn apply_to_status(resource: &Resource, value: &mut Value) {
+    let field = Schema::builtin().type_(resource.type_name).and_then(|type_| type_.field("status"));
+    if let (Some(Kind::Ref(type_name)), Some(status)) =
+        (field.map(|field| &field.kind), value.get_mut("status"))
+    {
+        apply_type(type_name, status);
     }
 }
 

@@ -99,7 +99,7 @@ pub(crate) trait Subresource<'a, P: SubresourceName>: Strategy<'a> {
         (Part::Finalize, _) => &[&["status"]],
         (Part::EphemeralContainers, _) => &[&["status"]],
         (Part::Approval, _) => &[&["spec"], &["status", "certificate"]],
-        (Part::Resize, _) => &[&["metadata"], &["status"]],
+        (Part::Resize, _) => &[],
         (_, []) => &[&["spec"]],
         (_, [MetadataField::Labels]) => &[&["spec"], &["metadata", "labels"]],
         (_, [MetadataField::OwnerReferences]) => &[&["spec"], &["metadata", "ownerReferences"]],
@@ -183,7 +183,7 @@ pub struct Options {
     pub(crate) update_warnings: UpdateWarnings,
     /// For a version that is served but not stored
     pub(crate) conversion: Option<Conversion>,
-    /// False spares writes to `/status` the defaults
+    /// False spares writes to `/status` the defaults outside of the status
     pub status_has_defaults: bool,
     /// The fields that lead to the pod spec, for pods and kinds with a pod template
     pub pod_spec_path: Option<&'static [&'static str]>,

@@ -201,13 +201,11 @@ impl Registry {
         }
         if part != Part::Status || resource.options().status_has_defaults {
             defaults::apply(resource, &mut new);
+        } else {
+            defaults::apply_to_status(resource, &mut new);
         }
-        // A client owns what it has sent, and not what admission or a strategy makes of it. Through `resize` it owns
-        // only what that lets through.
-        let owns_result = part == Part::Resize;
-        if !owns_result {
-            write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
-        }
+        // A client owns what it has sent, and not what admission or a strategy makes of it.
+        write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
         keep_system_metadata(&mut new, old.value(), part);
         if !write.options.dry_run {
             meta::of_mut(&mut new).remove("selfLink");
@@ -242,9 +240,6 @@ impl Registry {
             return Err(Status::invalid(group_kind(stored), name, &errors));
         }
         write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
-        if owns_result {
-            write.record_update(self.cacher().webhooks(), shown.value(), &mut new).await;
-        }
         let charge = self.admission.validate(&attributes, &new).await?;
         if custom {
             new = conversion::to_stored(self.cacher().webhooks(), resource, new).await?;

@@ -50,7 +50,8 @@ fn pull_policy_follows_the_tag() {
         ("localhost:5000/nginx", "Always"),
         ("localhost:5000/nginx:1", "IfNotPresent"),
         ("nginx@sha256:0123", "IfNotPresent"),
-        ("nginx:latest@sha256:0123", "Always"),
+        (&format!("nginx:latest@sha256:{}", "0".repeat(64)), "Always"),
+        ("nginx:latest@sha256:0123", "IfNotPresent"),
         ("", "IfNotPresent"),
     ] {
         let pod = filled("v1", "pods", json!({"spec": {"containers": [{"name": "a", "image": image}]}}));

@@ -3,11 +3,12 @@
 //! Rules and texts are upstream's (`pkg/registry/core/serviceaccount/storage/token.go`). Not here: content and
 //! verification of tokens (crates/auth).
 
+use apimachinery::patch::apply;
 use apimachinery::status::{FieldError, GroupKind, GroupResource, Path, Status};
 use apimachinery::views::View;
 use apimachinery::views::authenticationv1::{BoundObjectReference, TokenRequest};
 use apimachinery::views::corev1::Pod;
-use apimachinery::{Value, kinds, meta, time};
+use apimachinery::{Value, defaults, kinds, managed_fields, meta, time};
 use apirequest::options::{Freshness, WriteOptions};
 use apirequest::{Body, negotiate, now_s};
 use auth::authn::service_accounts::{Bound, Grant};
@@ -19,7 +20,6 @@ use super::body::{self, Expected};
 
 const KIND: GroupKind<'static> = GroupKind::new("authentication.k8s.io", "TokenRequest");
 const TYPE_NAME: &str = "authentication.v1.TokenRequest";
-const VALID_S_DEFAULT: i64 = 3_600;
 const VALID_S_MIN: i64 = 600;
 const VALID_S_MAX: i64 = 1 << 32;
 /// Pods request this lifetime, and their programs may not reload the token. So the token is valid for longer, and late
@@ -35,7 +35,12 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let mut sent =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut sent, &call.namespace)?;
-    call.server.registry().admit_body(&call.write(options), &call.name, &mut sent).await?;
+    defaults::apply_type(TYPE_NAME, &mut sent);
+    let write = call.write(options);
+    let ownership = write.ownership(&expected.api_version);
+    let ownership = apply::Write { type_name: TYPE_NAME, kind: KIND.kind, ignored: &[], ..ownership };
+    apply::record_update(ownership, &Value::Null, &mut sent);
+    call.server.registry().admit_body(&write, &call.name, &mut sent).await?;
     let name = meta::of(&sent).name();
     if !name.is_empty() && name != call.name {
         let (metadata, why) = (Path::new("metadata"), "must match the service account name if specified");
@@ -63,7 +68,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
         ));
     }
     let spec = TokenRequest::of(&sent).spec();
-    let mut valid_s = spec.expiration_seconds().unwrap_or(VALID_S_DEFAULT);
+    let mut valid_s = spec.expiration_seconds().unwrap_or_default();
     check_validity(valid_s)?;
     let bound = bound(&call, spec.bound_object_ref()).await?;
 
@@ -112,6 +117,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let mut metadata = meta::of_mut(&mut issued);
     metadata.set_name(&call.name).set_uid(&uid);
     metadata.set_creation_timestamp(&time::format_s(now_s));
+    managed_fields::unfold(&mut issued);
     let headers = &call.request.parts().headers;
     negotiate::encode_object(TYPE_NAME, headers, StatusCode::CREATED, &issued)
 }

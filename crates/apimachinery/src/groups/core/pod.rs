@@ -126,11 +126,7 @@ impl Subresource<'_, Status> for PodStrategy {
     const KEPT_METADATA: &'static [MetadataField] = &[MetadataField::OwnerReferences];
 
     fn prepare(mut pod: PodMut<'_>, old: Pod<'_>, _context: &Context<'_>) {
-        let mut status = pod.status();
-        let status = status.place().object();
-        // The option `status_has_defaults` spares the request only the defaults of the spec.
-        crate::groups::defaulters().apply("core.v1.PodStatus", status);
-        prepare::status(PodStatusMut::of(status), old.status());
+        prepare::status(PodStatusMut::of(pod.status().place().object()), old.status());
     }
 
     fn validate(pod: PodAt<'_>, old: Pod<'_>) {

@@ -141,6 +141,10 @@ impl<'s> View<'s> {
     /// The path element of an item. The error has upstream's text.
     pub(super) fn step(self, shape: Shape<'s>, item: &Value) -> Result<Step, String> {
         match (shape, item) {
+            // The only optional key of a built-in type that has the empty text as its default.
+            (Shape::Keyed(Kind::Ref("core.v1.LocalObjectReference"), keys), item) => {
+                keyed(item, keys, |_| Some("".into()))
+            }
             (Shape::Keyed(items, keys), item) => {
                 keyed(item, keys, |key| default(self.item_field(items, key)?))
             }

@@ -10,7 +10,7 @@ use crate::groups::core::resources;
 use crate::meta::MetaMut;
 use crate::views::corev1::{
     ContainerMut, ContainerPortMut, EphemeralContainerMut, FileKeySelectorMut, GRPCActionMut,
-    HTTPGetActionMut, ObjectFieldSelectorMut, PodMut, PodSpecMut, PodTemplateSpecMut, ProbeMut,
+    HTTPGetActionMut, ObjectFieldSelectorMut, PodMut, PodSpecMut, PodStatusMut, PodTemplateSpecMut, ProbeMut,
 };
 use crate::views::{Fill, View, ViewMut};
 
@@ -37,6 +37,7 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
         spec.termination_grace_period_seconds().set_default(30);
         match_service_account(spec);
     },
+    match_pod_ips,
     default_container,
     default_ephemeral_container,
     |mut port: ContainerPortMut<'_>| port.protocol().set_default("TCP"),
@@ -137,4 +138,20 @@ fn default_container(mut container: ContainerMut<'_>) {
 
 fn default_ephemeral_container(container: EphemeralContainerMut<'_>) {
     default_container(container.into());
+}
+
+/// The first of `podIPs` is `podIP`. The older field wins, because older kubelets change only that one.
+fn match_pod_ips(mut status: PodStatusMut<'_>) {
+    let sent = status.view();
+    match (sent.pod_ip(), sent.pod_ips().first().map_or("", |first| first.ip())) {
+        (single, first) if single == first => {}
+        ("", first) => {
+            let first = first.to_owned();
+            status.pod_ip().set(first);
+        }
+        (single, _) => {
+            let addresses = json!([{"ip": single}]);
+            status.pod_ips().set_json(addresses);
+        }
+    }
 }

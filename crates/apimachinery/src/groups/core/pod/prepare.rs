@@ -108,17 +108,4 @@ pub(super) fn status(mut status: PodStatusMut<'_>, old: PodStatus<'_>) {
             condition.observed_generation().set_default(generation);
         }
     }
-    // The first of `podIPs` is `podIP`. The older field wins, because older kubelets change only that one.
-    let sent = status.view();
-    match (sent.pod_ip(), sent.pod_ips().first().map_or("", |first| first.ip())) {
-        (single, first) if single == first => {}
-        ("", first) => {
-            let first = first.to_owned();
-            status.pod_ip().set(first);
-        }
-        (single, _) => {
-            let addresses = json!([{"ip": single}]);
-            status.pod_ips().set_json(addresses);
-        }
-    }
 }
