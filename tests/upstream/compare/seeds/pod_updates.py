@@ -2,10 +2,11 @@
 
 from compare.area import Area
 from compare.seeds.common import CONTAINER, LABELS, MATCH, NODE_TERM, TIME, TOLERATION, UID, D, each, under
+from compare.servers import Setup
 from compare.session import Session, dry
 from compare.values import MISSING, Json
 
-area = Area()
+area = Area(Setup(users={"reader": []}))
 cases = area.cases
 INIT, SIDECAR = D(CONTAINER, name="i"), D(CONTAINER, name="s", restartPolicy="Always")
 MIRROR, APP_ARMOR = "kubernetes.io/config.mirror", "container.apparmor.security.beta.kubernetes.io/c"
@@ -337,3 +338,19 @@ def logs(session: Session) -> None:
     session.send("proxy to a node with a bad name", "GET", "/api/v1/nodes/a:b:c:d/proxy/")
     for subresource in ("exec?container=c", "attach?container=x", "portforward", "proxy"):
         session.send(subresource, "POST", f"{url}/{subresource}")
+
+
+@area.script
+def streams(session: Session) -> None:
+    """A WebSocket starts with GET, and still needs the verb `create`."""
+    url = session.create(body("streamed"))
+    rbac = D(apiVersion="rbac.authorization.k8s.io/v1", metadata=D(name="reader"))
+    parts = ["exec", "attach", "portforward"]
+    rule = D(apiGroups=[""], resources=["pods", *(f"pods/{part}" for part in parts)], verbs=["get"])
+    session.create(D(rbac, kind="Role", rules=[rule]))
+    role, user = D(kind="Role", name="reader"), D(kind="User", name="reader")
+    session.create(D(rbac, kind="RoleBinding", roleRef=role, subjects=[user]))
+    reader = session.as_user("reader")
+    reader.until("the pod", "GET", url, None, lambda answer: answer.ok)
+    for part in parts:
+        reader.send(part, "GET", f"{url}/{part}")
