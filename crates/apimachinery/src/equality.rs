@@ -6,7 +6,6 @@
 
 use crate::quantity::Quantity;
 use crate::schema::{Kind, Schema};
-use crate::views::View;
 use crate::{Value, json};
 
 /// How quantities are compared: whether `1Gi` is `1073741824`.
@@ -39,17 +38,8 @@ pub fn same(kind: &Kind, a: &Value, b: &Value, quantities: Quantities) -> bool {
     }
 }
 
-/// For errors, where upstream prints a diff: `changed: spec.a, spec.b` with the `prefix` `spec.`. Empty if the structs
-/// mean the same.
-pub(crate) fn describe_changes<'a, 'b, V: View<'a>>(prefix: &str, new: V, old: impl View<'b>) -> String {
-    let Kind::Ref(type_name) = V::schema_kind() else { return String::new() };
-    let changed = differences(type_name, new.json(), old.json(), Quantities::ByAmount);
-    let fields: Vec<String> = changed.map(|name| format!("{prefix}{name}")).collect();
-    if fields.is_empty() { String::new() } else { format!("changed: {}", fields.join(", ")) }
-}
-
 /// First the fields that `a` has, in its order.
-fn differences<'a>(
+pub(crate) fn differences<'a>(
     type_name: &'static str,
     a: &'a Value,
     b: &'a Value,

@@ -176,7 +176,7 @@ impl Registry {
     }
 }
 
-/// Encodes a new value for the store. As upstream, one that is too large loses its managed fields, unless it is applied.
+/// Encodes a new value for the store. As upstream, a too large one loses its managed fields, unless it is applied.
 pub(crate) fn encode(write: &Write<'_>, value: &mut Value) -> Result<Encoded, Status> {
     let encoded = Encoded::of(value);
     encoded.check_depth()?;

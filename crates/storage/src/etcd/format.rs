@@ -1,4 +1,4 @@
-//! Writes an object of a built-in kind as protobuf if `--storage-media-type` asks for that, or if its JSON is too large.
+//! Writes an object of a built-in kind as protobuf if `--storage-media-type` says so, or if its JSON is too large.
 //!
 //! Not here: reading, which takes both forms (record.rs).
 

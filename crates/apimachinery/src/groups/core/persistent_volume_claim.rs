@@ -6,6 +6,7 @@ use super::{resource_quota, resources};
 use crate::amounts::Amounts;
 use crate::checks::labels;
 use crate::defaulter::{Defaulter, defaulters};
+use crate::groups::core::shown;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::quantity::{Format, Quantity};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
@@ -15,7 +16,7 @@ use crate::views::corev1::{
     ScopedResourceSelectorRequirement, TypedLocalObjectReferenceAt, TypedLocalObjectReferenceMut,
 };
 use crate::views::{Cursor, Fill, List, Map, TextMapAt, TextsAt, View, ViewMut};
-use crate::{Value, equality, names, printer, views};
+use crate::{Value, names, printer, views};
 
 const MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
@@ -231,7 +232,7 @@ fn forbidden_changes(
     if gets_class {
         undone.storage_class_name().remove();
     }
-    equality::describe_changes("spec.", PersistentVolumeClaimSpec::of(&rest), old)
+    shown::describe_changes("spec.", PersistentVolumeClaimSpec::of(&rest), old)
 }
 
 pub(super) fn warn_of_class_annotation(annotations: TextMapAt<'_>) {

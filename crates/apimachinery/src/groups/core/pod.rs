@@ -21,9 +21,11 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use crate::Value;
 use crate::amounts::Amounts;
 use crate::checks::ip;
 use crate::defaulter::Defaulter;
+use crate::groups::core::shown;
 use crate::printer::{Column, Now};
 use crate::status::quote;
 use crate::strategy::{
@@ -32,7 +34,6 @@ use crate::strategy::{
 };
 use crate::views::corev1::{Pod, PodAt, PodMut, PodStatusMut, ScopedResourceSelectorRequirement};
 use crate::views::{Fill, View, ViewMut};
-use crate::{Value, equality};
 
 /// Marks the pod that shows a static pod of a kubelet.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -160,7 +161,7 @@ impl Subresource<'_, EphemeralContainers> for PodStrategy {
         for known in old.spec().ephemeral_containers() {
             let what = match by_name.get(known.name()) {
                 Some(kept) if kept.is_same(known) => continue,
-                Some(kept) => format!("changed\n{}", equality::describe_changes("", *kept, known)),
+                Some(kept) => format!("changed\n{}", shown::describe_changes("", *kept, known)),
                 None => "removed\n".to_owned(),
             };
             containers.forbidden(format!(

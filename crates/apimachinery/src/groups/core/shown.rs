@@ -2,6 +2,9 @@
 
 use crate::checks::go::Fields;
 use crate::checks::go::Zero::{Null, Of, Text};
+use crate::equality::{self, Quantities};
+use crate::schema::Kind;
+use crate::views::View;
 
 pub(super) const SECURITY_CONTEXT: Fields = &[
     ("Capabilities", "capabilities", Of(&[("Add", "add", Null), ("Drop", "drop", Null)])),
@@ -75,3 +78,12 @@ pub(crate) const OBJECT_REFERENCE: Fields = &[
 ];
 
 pub(crate) const EVENT_SOURCE: Fields = &[("Component", "component", Text), ("Host", "host", Text)];
+
+/// For errors, where upstream prints a diff: `changed: spec.a, spec.b` with the `prefix` `spec.`. Empty if the structs
+/// mean the same.
+pub(super) fn describe_changes<'a, 'b, V: View<'a>>(prefix: &str, new: V, old: impl View<'b>) -> String {
+    let Kind::Ref(type_name) = V::schema_kind() else { return String::new() };
+    let changed = equality::differences(type_name, new.json(), old.json(), Quantities::ByAmount);
+    let fields: Vec<String> = changed.map(|name| format!("{prefix}{name}")).collect();
+    if fields.is_empty() { String::new() } else { format!("changed: {}", fields.join(", ")) }
+}

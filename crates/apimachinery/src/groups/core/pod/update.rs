@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::MIRROR;
 use super::security::APP_ARMOR;
 use crate::checks::go;
-use crate::equality;
 use crate::groups::core::shown;
 use crate::views::corev1::{Pod, PodAt, PodSpec, PodSpecAt, PodSpecMut, Toleration};
 use crate::views::{Fill, View, ViewMut};
@@ -91,7 +90,7 @@ fn changes(spec: PodSpecAt<'_>, old: PodSpec<'_>) -> String {
             }
         }
     }
-    equality::describe_changes("spec.", PodSpec::of(&rest), old)
+    shown::describe_changes("spec.", PodSpec::of(&rest), old)
 }
 
 /// While a pod has scheduling gates, the set of nodes that it may go to can shrink.
