@@ -18,7 +18,7 @@ pub(crate) mod coordination;
 pub mod core;
 pub(crate) mod discovery;
 pub(crate) mod events;
-pub(crate) mod flowcontrol;
+pub mod flowcontrol;
 pub(crate) mod networking;
 pub(crate) mod node;
 pub(crate) mod policy;
@@ -44,6 +44,7 @@ const DEFAULTS: &[&[&[Defaulter]]] = &[
     discovery::DEFAULTS,
     flowcontrol::DEFAULTS,
     networking::DEFAULTS,
+    policy::DEFAULTS,
     rbac::DEFAULTS,
     resource::DEFAULTS,
     scheduling::DEFAULTS,

@@ -44,13 +44,23 @@ pub fn prepare_update(resource: &Resource, part: Part, new: &mut Value, old: &Va
     if resource.subresources.status && !matches!(part, Part::Status | Part::Approval) {
         restore(new, old, "status");
     }
+    let generation = meta::of(old).generation();
+    meta::of_mut(new).set_generation(generation);
     match subresource {
         Some(subresource) => subresource.prepare(new, old, context),
         None => resource.rules().prepare_update(new, old, context),
     }
     let may_change_spec = matches!(part, Part::Main | Part::EphemeralContainers | Part::Resize);
     let is_new = may_change_spec && resource.strategy.generation && is_new_generation(resource, new, old);
-    meta::of_mut(new).set_generation(meta::of(old).generation() + i64::from(is_new));
+    // The strategy may have counted a change itself.
+    if is_new {
+        meta::of_mut(new).set_generation(generation + 1);
+    }
+}
+
+/// Why a DELETE that names the object is forbidden.
+pub fn deletion_refusal(resource: &Resource, name: &str) -> Option<&'static str> {
+    (resource.options().deletion_refusal)(name)
 }
 
 /// The fields that a write to this part does not own, because the server resets them.

@@ -9,8 +9,8 @@ mod wire;
 
 use std::fmt;
 
-pub(crate) use field::WHOLE_OBJECT;
 pub use field::{FieldError, FieldErrorKind, Path, aggregate};
+pub(crate) use field::{WHOLE_OBJECT, go_json};
 
 use crate::Value;
 

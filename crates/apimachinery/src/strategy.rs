@@ -178,6 +178,8 @@ pub struct Caller<'a> {
 #[non_exhaustive]
 pub struct Options {
     pub(crate) name_format: fn(&str) -> Vec<String>,
+    /// By the name of the object
+    pub(crate) deletion_refusal: fn(&str) -> Option<&'static str>,
     /// Counts only if the row has `generation`
     pub(crate) generation: Generation,
     pub(crate) update_warnings: UpdateWarnings,
@@ -199,6 +201,8 @@ pub struct Options {
     pub returns_deleted_object: bool,
     /// A DELETE without a propagation policy orphans the dependents, as before garbage collection existed
     pub orphans_by_default: bool,
+    /// For a deletion that does not say what becomes of the dependents
+    pub orphaning_warning: Option<&'static str>,
     /// A DELETE adds no finalizer of the garbage collector
     pub cannot_own: bool,
     /// A DELETE sets only `deletionTimestamp`: no grace period, no new generation
@@ -220,6 +224,7 @@ pub struct Options {
 impl Options {
     pub(crate) const DEFAULT: Options = Options {
         name_format: names::dns1123_subdomain,
+        deletion_refusal: |_| None,
         generation: Generation::Spec,
         update_warnings: UpdateWarnings::OnNewGeneration,
         conversion: None,
@@ -232,6 +237,7 @@ impl Options {
         has_plain_finalizers: false,
         returns_deleted_object: false,
         orphans_by_default: false,
+        orphaning_warning: None,
         cannot_own: false,
         deletion_sets_only_timestamp: false,
         deletion_finalizer: None,

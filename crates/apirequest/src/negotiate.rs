@@ -239,8 +239,11 @@ fn unrecognized(what: &str, error: &dyn std::fmt::Display) -> Status {
 /// Decodes a body that is not a stored object (reviews). Unknown fields are dropped.
 pub fn decode_object(type_name: &str, headers: &HeaderMap, body: Bytes) -> Result<Value, Status> {
     let (mut value, _) = decode(&content_type(headers), &body)?;
-    json::prune(Schema::builtin(), type_name, &mut value)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
+    json::prune(Schema::builtin(), type_name, &mut value).map_err(|why| {
+        let mut parts = type_name.rsplit('.');
+        let (kind, version) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
+    })?;
     Ok(value)
 }
 

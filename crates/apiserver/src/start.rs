@@ -94,9 +94,11 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
     keep_running(server, "APIService controller", |server, stop| {
         aggregation::availability::run(server.0.aggregation.clone(), stop)
     });
-    keep_running(server, "type checks of policies", |server, stop| {
-        poststart::type_checking::run(server.0.registry.clone(), stop)
-    });
+    if !server.config().disable_admission_plugins.iter().any(|name| name == "ValidatingAdmissionPolicy") {
+        keep_running(server, "type checks of policies", |server, stop| {
+            poststart::type_checking::run(server.0.registry.clone(), stop)
+        });
+    }
     keep_running(server, "default objects", |server, _| default_objects::create_system_objects(server));
     keep_running(server, "published CAs", |server, _| default_objects::publish_authentication(server));
     keep_running(server, "flow control", |server, stop| async move {

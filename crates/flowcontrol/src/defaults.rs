@@ -1,5 +1,6 @@
 //! The default priority levels and FlowSchemas. Source: apiserver `pkg/apis/flowcontrol/bootstrap`.
 
+use apimachinery::groups::flowcontrol::mandatory;
 use apimachinery::views::ViewMut;
 use apimachinery::views::flowcontrolv1::{FlowSchemaSpecMut, ResourcePolicyRuleMut};
 use serde_json::{Value, json};
@@ -22,14 +23,7 @@ pub fn priority_levels() -> Vec<Value> {
         });
         object(name, json!({"type": "Limited", "limited": limited}))
     });
-    let exempt = json!({"nominalConcurrencyShares": 0, "lendablePercent": 0});
-    let rejecting =
-        json!({"nominalConcurrencyShares": 5, "lendablePercent": 0, "limitResponse": {"type": "Reject"}});
-    let others = [
-        object("exempt", json!({"type": "Exempt", "exempt": exempt})),
-        object("catch-all", json!({"type": "Limited", "limited": rejecting})),
-    ];
-    queued.chain(others).collect()
+    queued.chain(mandatory_objects(mandatory::priority_level_spec)).collect()
 }
 
 pub fn flow_schemas() -> Vec<Value> {
@@ -66,7 +60,6 @@ pub fn flow_schemas() -> Vec<Value> {
     }]);
     let (by_user, by_namespace) = ("ByUser", "ByNamespace");
     let schemas = [
-        ("exempt", "exempt", 1, "", everything(json!([group("system:masters")]))),
         ("probes", "exempt", 2, "", probes),
         (
             "system-leader-election",
@@ -114,7 +107,6 @@ pub fn flow_schemas() -> Vec<Value> {
             everything(json!([group("system:serviceaccounts")])),
         ),
         ("global-default", "global-default", 9900, by_user, everything(everyone())),
-        ("catch-all", "catch-all", 10000, by_user, everything(everyone())),
     ];
     let schemas = schemas.into_iter().map(|(name, level, precedence, distinguisher, rules)| {
         let mut spec = json!({
@@ -125,7 +117,11 @@ pub fn flow_schemas() -> Vec<Value> {
         }
         object(name, spec)
     });
-    schemas.collect()
+    schemas.chain(mandatory_objects(mandatory::flow_schema_spec)).collect()
+}
+
+fn mandatory_objects(spec_of: fn(&str) -> Option<Value>) -> impl Iterator<Item = Value> {
+    mandatory::NAMES.into_iter().filter_map(move |name| Some(object(name, spec_of(name)?)))
 }
 
 fn object(name: &str, spec: Value) -> Value {

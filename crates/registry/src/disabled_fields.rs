@@ -64,7 +64,8 @@ const GATED: &[(&str, Root, &[&str])] = &[
         Type("autoscaling.v2.HorizontalPodAutoscaler"),
         &["spec.behavior.scaleUp|scaleDown.tolerance"],
     ),
-    ("CoordinatedLeaderElection", Type("coordination.v1.Lease"), &["spec.strategy|preferredHolder"]),
+    ("CoordinatedLeaderElection", Type("coordination.v1.Lease"), &["spec.strategy"]),
+    ("CoordinatedLeaderElection", Type("coordination.v1.Lease"), &["spec.preferredHolder"]),
     ("VolumeLimitScaling", Type("storage.v1.CSIDriver"), &["spec.preventPodSchedulingIfMissing"]),
     (
         "CRDObservedGenerationTracking",

@@ -139,6 +139,11 @@ pub(crate) fn range(at: &Cursor<'_>) -> Option<Range> {
     range_in(at, at.text())
 }
 
+/// The range in the text, even if the API would refuse its notation.
+pub(crate) fn range_of(text: &str) -> Option<Range> {
+    Range::parse(text).map(|(range, ..)| range)
+}
+
 /// Requires an address with the length of its network's prefix, in the shortest notation.
 pub(crate) fn interface_address(at: &Cursor<'_>) {
     let Some((range, address, _)) = Range::parse(at.text()) else {
@@ -157,13 +162,15 @@ pub(crate) fn one_of_each_family(given: &[IpAddr]) -> bool {
     of_v4 <= 1 && given.len() - of_v4 <= 1
 }
 
-/// Warns of an IPv6 address that is valid but not in its shortest notation.
+/// Warns of an address that is not in its shortest notation.
 pub(crate) fn warn_of_address(at: &Cursor<'_>) {
-    if let Some(address @ IpAddr::V6(_)) = of(at.text()).filter(|address| address.to_string() != at.text()) {
-        at.warn(format!(
-            "IPv6 address {:?} should be in RFC 5952 canonical format (\"{address}\")",
-            at.text()
-        ));
+    let given = at.text();
+    let Some((address, zeros)) = parse(given) else { return };
+    if zeros || is_mapped(address) {
+        let address = address.to_canonical();
+        at.warn(format!("non-standard IP address {given:?} is invalid: use \"{address}\""));
+    } else if address.to_string() != given {
+        at.warn(format!("IPv6 address {given:?} should be in RFC 5952 canonical format (\"{address}\")"));
     }
 }
 
@@ -174,9 +181,4 @@ pub(crate) fn warn_of_range(at: &Cursor<'_>) {
     if canonical != given {
         at.warn(format!("IPv6 CIDR value {given:?} should be in RFC 5952 canonical format ({canonical:?})"));
     }
-}
-
-/// The first address of a range, even if the API would refuse its notation.
-pub(crate) fn first_of_range(text: &str) -> Option<IpAddr> {
-    Range::parse(text).map(|(range, ..)| range.first)
 }

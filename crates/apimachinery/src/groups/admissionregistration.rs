@@ -1,5 +1,6 @@
 //! The group `admissionregistration.k8s.io`: webhooks and admission policies. Not here: compiling their expressions.
 
+mod field_ref;
 mod matching;
 mod mutating_policy;
 mod policy_parts;
@@ -13,15 +14,31 @@ pub(crate) use validating_policy::{
 pub(crate) use webhook::{MutatingWebhookConfigurationStrategy, ValidatingWebhookConfigurationStrategy};
 
 use crate::defaulter::Defaulter;
-use crate::strategy::Options;
+use crate::strategy::{Options, UpdateWarnings};
+use crate::views::metav1::ObjectMetaAt;
 
 pub(super) const DEFAULTS: &[&[Defaulter]] =
     &[matching::DEFAULTS, mutating_policy::DEFAULTS, validating_policy::DEFAULTS, webhook::DEFAULTS];
 
 /// Of every kind of this group.
-const OPTIONS: Options = Options { configures_admission: true, ..Options::DEFAULT };
+const OPTIONS: Options = Options {
+    has_plain_finalizers: true,
+    update_warnings: UpdateWarnings::Always,
+    configures_admission: true,
+    ..Options::DEFAULT
+};
 const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
+
+fn name_warning(metadata: ObjectMetaAt<'_>) {
+    const SUFFIX: &str = ".static.k8s.io";
+    if metadata.name().text().ends_with(SUFFIX) {
+        metadata.name().warn(format!(
+            "names ending with {SUFFIX:?} are reserved for static manifest-based configurations and cannot be managed \
+             via the API"
+        ));
+    }
+}
 
 #[cfg(test)]
 mod tests;

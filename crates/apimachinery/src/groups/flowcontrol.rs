@@ -1,6 +1,7 @@
 //! The group `flowcontrol.apiserver.k8s.io`: API priority and fairness.
 
 mod flow_schema;
+pub mod mandatory;
 mod priority_level_configuration;
 
 pub(crate) use flow_schema::FlowSchemaStrategy;

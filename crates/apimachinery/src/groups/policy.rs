@@ -4,5 +4,9 @@ mod pod_disruption_budget;
 
 pub(crate) use pod_disruption_budget::PodDisruptionBudgetStrategy;
 
+use crate::defaulter::Defaulter;
+
+pub(super) const DEFAULTS: &[&[Defaulter]] = &[pod_disruption_budget::DEFAULTS];
+
 #[cfg(test)]
 mod tests;

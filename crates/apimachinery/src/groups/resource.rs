@@ -2,6 +2,7 @@
 //!
 //! Not here: compiling selectors (crates/cel), and what needs the namespace or the authorizer (the registry).
 
+mod attribute;
 mod capacity;
 pub(crate) mod claim;
 mod claim_status;
@@ -17,7 +18,7 @@ pub(crate) use slice::ResourceSliceStrategy;
 
 use crate::defaulter::Defaulter;
 
-pub(super) const DEFAULTS: &[&[Defaulter]] = &[claim::DEFAULTS];
+pub(super) const DEFAULTS: &[&[Defaulter]] = &[claim::DEFAULTS, slice::DEFAULTS];
 
 #[cfg(test)]
 mod tests;

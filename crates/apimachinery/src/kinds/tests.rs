@@ -153,5 +153,8 @@ fn autoscalers_convert_both_ways() {
     );
     let shown = from_storage(v1, stored.clone());
     assert_eq!((&shown["spec"], &shown["status"]), (&sent["spec"], &sent["status"]));
-    assert_eq!(to_storage(v1, shown), stored);
+    // As upstream: the annotation that carries the current metrics always has an average value.
+    let mut expected = stored;
+    expected["status"]["currentMetrics"][0]["resource"]["current"]["averageValue"] = json!("0");
+    assert_eq!(to_storage(v1, shown), expected);
 }

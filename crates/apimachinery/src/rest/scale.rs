@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::checks::metadata::common_metadata;
 use crate::kinds::Resource;
 use crate::status::FieldError;
 use crate::structural::object::{ScalePaths, at};
@@ -47,7 +48,9 @@ pub fn replicas_path(resource: &Resource) -> Vec<String> {
 
 /// The workload with the replicas of a Scale, and with its resource version as a precondition.
 pub fn apply(resource: &Resource, workload: &Value, scale: &Value) -> Result<Value, Vec<FieldError>> {
-    let errors = collect_errors(scale, |scale| scale.typed::<Scale<'_>>().spec().replicas().not_negative());
+    let metadata = scale["metadata"].as_object().filter(|_| resource.custom.is_none());
+    let mut errors = metadata.map(common_metadata).unwrap_or_default();
+    errors.extend(collect_errors(scale, |scale| scale.typed::<Scale<'_>>().spec().replicas().not_negative()));
     if !errors.is_empty() {
         return Err(errors);
     }

@@ -187,7 +187,7 @@ pub fn aggregate(errors: &[FieldError]) -> String {
 }
 
 /// JSON as Go's encoder writes it: `<`, `>` and `&` escaped.
-fn go_json(value: &Value) -> String {
+pub(crate) fn go_json(value: &Value) -> String {
     let text = value.to_string();
     if !text.contains(['<', '>', '&']) {
         return text;

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::kinds::Resource;
-use apimachinery::status::{FieldError, GroupKind, Path, Status};
+use apimachinery::selector::{FieldSelector, LabelSelector};
+use apimachinery::status::{GroupKind, Status};
 use apimachinery::views::authenticationv1::{TokenReview, TokenReviewStatusMut};
 use apimachinery::views::authorizationv1::{
     SelfSubjectRulesReview, SelfSubjectRulesReviewMut, SubjectAccessReview, SubjectAccessReviewStatusMut,
     SubjectRulesReviewStatusMut,
 };
 use apimachinery::views::{List, View, ViewMut};
-use apimachinery::{Value, meta, time};
+use apimachinery::{Value, meta, time, validate};
 use apirequest::options::WriteOptions;
 use apirequest::user::{read_user, user_info};
 use apirequest::{Body, User, negotiate, now_s};
@@ -28,6 +29,7 @@ use registry::Write;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::body;
 use crate::ApiServer;
 
 /// For requests without a timeout.
@@ -51,13 +53,18 @@ pub(crate) async fn dispatch(
         return Err(Status::bad_request("the body must be an object"));
     }
     meta::of_mut(&mut review).set_type(&resource.api_version(), &resource.kind);
+    body::place(&mut review, &request.info().namespace)?;
     admit(server, resource, &request, &mut review).await?;
+    let errors = validate::create(resource, &review);
+    if !errors.is_empty() {
+        // As upstream, the error names no kind.
+        return Err(Status::invalid(GroupKind::new(&resource.group, ""), "", &errors));
+    }
     let status = match &*resource.kind {
-        "SelfSubjectAccessReview" => access(server, request.caller(), &review, resource).await?,
-        "SubjectAccessReview" => access(server, &subject(&review, resource)?, &review, resource).await?,
-        "LocalSubjectAccessReview" => {
-            check_namespace(&review, resource, &request.info().namespace)?;
-            access(server, &subject(&review, resource)?, &review, resource).await?
+        "SelfSubjectAccessReview" => access(server, request.caller(), &review).await,
+        "SubjectAccessReview" | "LocalSubjectAccessReview" => {
+            let spec = SubjectAccessReview::of(&review).spec();
+            access(server, &read_user(spec.user(), spec.uid(), spec.groups(), spec.extra()), &review).await
         }
         "SelfSubjectRulesReview" => rules(server, request.caller(), &review)?,
         "SelfSubjectReview" => json!({ "userInfo": user_info(request.caller()) }),
@@ -106,35 +113,20 @@ fn admit<'a>(
 }
 
 /// Checks whether `user` may do what a review describes; all three kinds of access reviews have the same attributes.
-async fn access(
-    server: &ApiServer,
-    user: &User,
-    review: &Value,
-    resource: &Resource,
-) -> Result<Value, Status> {
+async fn access(server: &ApiServer, user: &User, review: &Value) -> Value {
     let spec = SubjectAccessReview::of(review).spec();
     let (object, path) = (spec.resource_attributes(), spec.non_resource_attributes());
-    if object.is_set() == path.is_set() {
-        let (field, why) = match object.is_set() {
-            true => ("nonResourceAttributes", "cannot be specified in combination with resourceAttributes"),
-            false => (
-                "resourceAttributes",
-                "exactly one of nonResourceAttributes or resourceAttributes must be specified",
-            ),
-        };
-        // As upstream, the error names no kind.
-        let error = FieldError::invalid(&Path::new("spec").child(field), Value::Null, why);
-        return Err(Status::invalid(GroupKind::new(&resource.group, ""), "", &[error]));
-    }
     let (fields, labels) = (object.field_selector(), object.label_selector());
-    let field_selector = selector(
-        fields.raw_selector(),
-        fields.requirements().iter().filter_map(|one| term(one.key(), one.operator(), one.values())),
-    );
-    let label_selector = selector(
-        labels.raw_selector(),
-        labels.requirements().iter().filter_map(|one| term(one.key(), one.operator(), one.values())),
-    );
+    let (mut errors, mut terms): (Vec<String>, Vec<_>) = Default::default();
+    terms.extend(fields.requirements().iter().map(|one| field_term(one.key(), one.operator(), one.values())));
+    let raw = fields.raw_selector();
+    terms.extend((!raw.is_empty()).then(|| FieldSelector::parse(raw).ok().map(|_| raw.to_owned())));
+    let field_selector = selector("fieldSelector", &terms, &mut errors);
+    terms =
+        labels.requirements().iter().map(|one| label_term(one.key(), one.operator(), one.values())).collect();
+    let raw = labels.raw_selector();
+    terms.extend((!raw.is_empty()).then(|| LabelSelector::parse(raw).ok().map(|_| raw.to_owned())));
+    let label_selector = selector("labelSelector", &terms, &mut errors);
     let attributes = Attributes {
         verb: if object.is_set() { object.verb() } else { path.verb() },
         is_resource: object.is_set(),
@@ -144,7 +136,7 @@ async fn access(
         subresource: object.subresource(),
         name: object.name(),
         path: path.path(),
-        api_version: object.version(),
+        api_version: if object.is_set() && object.version().is_empty() { "*" } else { object.version() },
         field_selector: &field_selector,
         label_selector: &label_selector,
         ..Attributes::of_user(user)
@@ -158,61 +150,46 @@ async fn access(
         Decision::Allow(reason) | Decision::NoOpinion(reason) | Decision::Deny(reason) => {
             status.reason().set(reason)
         }
-        Decision::Failed(why) | Decision::FailedClosed(why) => status.evaluation_error().set(why),
+        Decision::Failed(why) | Decision::FailedClosed(why) => errors.insert(0, why),
     }
-    Ok(value)
+    status.evaluation_error().set(errors.join("; "));
+    value
 }
 
-/// A selector in the format of a request's query.
-fn selector(raw: &str, terms: impl Iterator<Item = String>) -> String {
-    if raw.is_empty() { terms.collect::<Vec<_>>().join(",") } else { raw.to_owned() }
+/// A selector in the format of a request's query. Invalid terms are omitted, as upstream does, so it matches more.
+fn selector(field: &str, terms: &[Option<String>], errors: &mut Vec<String>) -> String {
+    let valid: Vec<&str> = terms.iter().flatten().map(String::as_str).collect();
+    if valid.len() < terms.len() {
+        let how = if valid.is_empty() { "ignored" } else { "partially ignored" };
+        errors.push(format!("spec.resourceAttributes.{field} {how} due to parse error"));
+    }
+    valid.join(",")
 }
 
-/// Invalid requirements are omitted, as upstream does, so the selector matches more.
-fn term<'a>(key: &str, operator: &str, values: List<'a, &'a str>) -> Option<String> {
-    let values = Vec::from_iter(values);
-    Some(match (operator, values.as_slice()) {
-        _ if key.is_empty() => return None,
-        ("In", [value]) => format!("{key}={}", escaped(value)),
-        ("NotIn", [value]) => format!("{key}!={}", escaped(value)),
-        ("In", [_, ..]) => format!("{key} in ({})", values.join(",")),
-        ("NotIn", [_, ..]) => format!("{key} notin ({})", values.join(",")),
-        ("Exists", []) => key.to_owned(),
-        ("DoesNotExist", []) => format!("!{key}"),
-        _ => return None,
-    })
+fn field_term<'a>(key: &str, operator: &str, values: List<'a, &'a str>) -> Option<String> {
+    let value = escaped(values.first().filter(|_| values.len() == 1)?);
+    match operator {
+        "In" => Some(format!("{key}={value}")),
+        "NotIn" => Some(format!("{key}!={value}")),
+        _ => None,
+    }
+}
+
+fn label_term<'a>(key: &str, operator: &str, values: List<'a, &'a str>) -> Option<String> {
+    let list = Vec::from_iter(values).join(",");
+    match operator {
+        "In" | "NotIn" if values.len() == 1 => field_term(key, operator, values),
+        "In" => Some(format!("{key} in ({list})")),
+        "NotIn" => Some(format!("{key} notin ({list})")),
+        "Exists" => Some(key.to_owned()),
+        "DoesNotExist" => Some(format!("!{key}")),
+        _ => None,
+    }
 }
 
 /// Escapes a value as in field selectors.
 fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=")
-}
-
-/// The subject of a SubjectAccessReview.
-fn subject(review: &Value, resource: &Resource) -> Result<User, Status> {
-    let spec = SubjectAccessReview::of(review).spec();
-    let user = read_user(spec.user(), spec.uid(), spec.groups(), spec.extra());
-    if user.name.is_empty() && user.groups.is_empty() {
-        let spec = Path::new("spec");
-        let why = "at least one of user or group must be specified";
-        return Err(invalid(resource, FieldError::invalid(&spec.child("user"), "", why)));
-    }
-    Ok(user)
-}
-
-fn check_namespace(review: &Value, resource: &Resource, namespace: &str) -> Result<(), Status> {
-    let found = SubjectAccessReview::of(review).spec().resource_attributes().namespace();
-    if found == namespace {
-        return Ok(());
-    }
-    let spec = Path::new("spec");
-    let attributes = spec.child("resourceAttributes");
-    let why = "must match metadata.namespace";
-    Err(invalid(resource, FieldError::invalid(&attributes.child("namespace"), found, why)))
-}
-
-fn invalid(resource: &Resource, error: FieldError) -> Status {
-    Status::invalid(GroupKind::new(&resource.group, &resource.kind), "", &[error])
 }
 
 /// All permissions of the caller in a namespace.
@@ -266,32 +243,4 @@ async fn token(server: &ApiServer, review: &Value) -> Result<Value, Status> {
         }
         Bearer::Refused { why, .. } => json!({"user": {}, "error": why}),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn review_resource(kind: &str) -> &'static Resource {
-        let group = if kind == "TokenReview" { "authentication.k8s.io" } else { "authorization.k8s.io" };
-        apimachinery::kinds::find_kind(group, "v1", kind).unwrap()
-    }
-
-    #[test]
-    fn a_subject_needs_a_user_or_a_group() {
-        let resource = review_resource("SubjectAccessReview");
-        let status = subject(&json!({"spec": {}}), resource).unwrap_err();
-        assert_eq!(status.code, 422);
-        let user = subject(&json!({"spec": {"user": "a", "groups": ["b"], "extra": {"k": ["v"]}}}), resource)
-            .unwrap();
-        assert_eq!((user.name.as_str(), user.groups.len(), user.extra["k"].len()), ("a", 1, 1));
-    }
-
-    #[test]
-    fn a_local_review_speaks_about_its_own_namespace() {
-        let resource = review_resource("LocalSubjectAccessReview");
-        let review = json!({"spec": {"resourceAttributes": {"namespace": "a"}}});
-        assert!(check_namespace(&review, resource, "a").is_ok());
-        assert_eq!(check_namespace(&review, resource, "b").unwrap_err().code, 422);
-    }
 }

@@ -77,6 +77,10 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
 pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let output = call.output_format(false)?;
     let options = delete_options(&mut call).await?;
+    if let Some(why) = apimachinery::rest::deletion_refusal(&call.resource, &call.name) {
+        return Err(Status::forbidden(storage::group_resource(&call.resource), &call.name, why));
+    }
+    warn_of_orphans(&call, &options);
     let write = call.write(WriteOptions::of_delete(&options));
     if options.ignores_read_error
         && call.server.config().feature_gates.is_on("AllowUnsafeMalformedObjectDeletion")
@@ -97,6 +101,15 @@ pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status>
             render::object(&output, StatusCode::OK, &call.resource, &object)
         }
         Deleted::Gone(object) => deleted_status(&call, output, meta::of(object.value()).uid()),
+    }
+}
+
+fn warn_of_orphans(call: &Call<'_>, options: &DeleteOptions) {
+    if let Some(warning) = call.resource.options().orphaning_warning
+        && options.propagation.is_none()
+        && options.orphan_dependents.is_none()
+    {
+        call.request.notes().warn(warning.to_owned());
     }
 }
 
@@ -142,6 +155,7 @@ pub(super) async fn delete_collection(mut call: Call<'_>) -> Result<Response<Bod
         .cacher()
         .list(&call.resource, &call.namespace, &selection, &consistent, call.deadline())
         .await?;
+    warn_of_orphans(&call, &options);
     let write = call.write(WriteOptions::of_delete(&options));
     let mut deleted = Vec::with_capacity(items.len());
     let names: Vec<String> = items.iter().map(|record| name_of(record)).collect();

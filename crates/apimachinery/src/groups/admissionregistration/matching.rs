@@ -32,7 +32,7 @@ pub(super) fn match_resources(resources: MatchResourcesAt<'_>) {
     if !resources.is_set() {
         return;
     }
-    resources.match_policy().require_one_of(MATCH_POLICIES);
+    resources.match_policy().one_of_even_empty(MATCH_POLICIES);
     for selector in [resources.namespace_selector(), resources.object_selector()] {
         if selector.is_set() {
             labels::selector(selector);
@@ -85,7 +85,7 @@ pub(super) fn rule_with_operations(rule: RuleWithOperationsAt<'_>) {
         version.require("");
     }
     resources(rule.resources());
-    rule.scope().one_of(&["*", "Cluster", "Namespaced"]);
+    rule.scope().one_of_if_set(&["*", "Cluster", "Namespaced"]);
 }
 
 fn resources(resources: TextsAt<'_>) {

@@ -11,7 +11,7 @@ use crate::views::admissionregistrationv1::{
 };
 
 /// Deletions have no object to change.
-const OPERATIONS: &[&str] = &["CREATE", "UPDATE"];
+const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
 
 pub(super) const DEFAULTS: &[Defaulter] =
     defaulters![|mut spec: MutatingAdmissionPolicySpecMut<'_>| spec.failure_policy().set_default("Fail")];
@@ -25,7 +25,7 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyStrategy {
 
     fn validate(policy: MutatingAdmissionPolicyAt<'_>, _old: Option<MutatingAdmissionPolicy<'_>>) {
         let spec = policy.spec();
-        spec.failure_policy().require_one_of(FAILURE_POLICIES);
+        spec.failure_policy().one_of_even_empty(FAILURE_POLICIES);
         policy_parts::param_kind(spec.param_kind());
         policy_parts::match_constraints(spec.match_constraints());
         operations(spec.match_constraints());
@@ -38,6 +38,10 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyStrategy {
     }
 
     fn validate_update(_new: MutatingAdmissionPolicyAt<'_>, _old: MutatingAdmissionPolicy<'_>) {}
+
+    fn warnings(new: MutatingAdmissionPolicyAt<'_>) {
+        super::name_warning(new.metadata());
+    }
 }
 
 pub(crate) struct MutatingAdmissionPolicyBindingStrategy;
@@ -60,6 +64,10 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyBindingStrategy {
     }
 
     fn validate_update(_new: MutatingAdmissionPolicyBindingAt<'_>, _old: MutatingAdmissionPolicyBinding<'_>) {
+    }
+
+    fn warnings(new: MutatingAdmissionPolicyBindingAt<'_>) {
+        super::name_warning(new.metadata());
     }
 }
 

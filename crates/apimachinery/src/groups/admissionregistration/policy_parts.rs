@@ -43,16 +43,19 @@ pub(super) fn param_kind(at: ParamKindAt<'_>) {
     }
     let (version, kind) = (at.api_version(), at.kind());
     if version.require("") {
-        match version.text().split('/').collect::<Vec<_>>().as_slice() {
-            [] | [""] | ["", ""] => version.invalid("version must be specified"),
-            [only] => joined(&version, only, names::dns1035_label),
-            [group, only] => {
+        match version.text().split_once('/').unwrap_or(("", version.text())) {
+            (_, rest) if rest.contains('/') => {
+                version.invalid(format!("unexpected GroupVersion string: {}", version.text()));
+            }
+            (group, rest) => {
                 if !group.is_empty() {
                     joined(&version, group, names::dns1123_subdomain);
                 }
-                joined(&version, only, names::dns1035_label);
+                match rest {
+                    "" => version.invalid("version must be specified"),
+                    _ => joined(&version, rest, names::dns1035_label),
+                }
             }
-            _ => version.invalid(format!("unexpected GroupVersion string: {}", version.text())),
         }
     }
     if kind.require("") {

@@ -44,7 +44,7 @@ fn new_objects_get_upstreams_errors() {
         (
             "admissionregistration.k8s.io/v1/mutatingadmissionpolicies",
             mutating("DELETE", applied),
-            "spec.matchConstraints.resourceRules.operations: Unsupported value: \"DELETE\": supported values: \"CREATE\", \"UPDATE\"",
+            "spec.matchConstraints.resourceRules.operations: Unsupported value: \"DELETE\": supported values: \"*\", \"CONNECT\", \"CREATE\", \"UPDATE\"",
         ),
         (
             "admissionregistration.k8s.io/v1/mutatingadmissionpolicies",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::FAILURE_POLICIES;
-use super::{matching, policy_parts};
+use super::{field_ref, matching, policy_parts};
 use crate::checks::conditions;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::names;
@@ -15,6 +15,7 @@ use crate::views::admissionregistrationv1::{
     ValidationAt,
 };
 
+const AUDIT_ANNOTATIONS_MAX: usize = 20;
 const AUDIT_EXPRESSION_SIZE_BYTES_MAX: usize = 5 * 1024;
 
 pub(super) const DEFAULTS: &[Defaulter] =
@@ -29,7 +30,7 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
 
     fn validate(policy: ValidatingAdmissionPolicyAt<'_>, _old: Option<ValidatingAdmissionPolicy<'_>>) {
         let spec = policy.spec();
-        spec.failure_policy().require_one_of(FAILURE_POLICIES);
+        spec.failure_policy().one_of_even_empty(FAILURE_POLICIES);
         policy_parts::param_kind(spec.param_kind());
         policy_parts::match_constraints(spec.match_constraints());
         matching::match_conditions(spec.match_conditions());
@@ -44,8 +45,9 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
         for validation in validations {
             validate_expression(validation);
         }
-        annotations.max_items(20);
-
+        if annotations.len() > AUDIT_ANNOTATIONS_MAX {
+            annotations.invalid(format!("must not have more than {AUDIT_ANNOTATIONS_MAX} auditAnnotations"));
+        }
         let mut known = BTreeSet::new();
         for annotation in annotations {
             audit_annotation(annotation, policy.metadata().name().text());
@@ -56,6 +58,10 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
     }
 
     fn validate_update(_new: ValidatingAdmissionPolicyAt<'_>, _old: ValidatingAdmissionPolicy<'_>) {}
+
+    fn warnings(new: ValidatingAdmissionPolicyAt<'_>) {
+        super::name_warning(new.metadata());
+    }
 }
 
 impl Subresource<'_, Status> for ValidatingAdmissionPolicyStrategy {
@@ -65,9 +71,7 @@ impl Subresource<'_, Status> for ValidatingAdmissionPolicyStrategy {
         let status = policy.status();
         for warning in status.type_checking().expression_warnings() {
             warning.warning().require("");
-            if warning.field_ref().text().trim().is_empty() {
-                warning.field_ref().required("");
-            }
+            field_ref::validate(&warning.field_ref());
         }
         conditions::standard(status.conditions());
     }
@@ -112,6 +116,10 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyBindingStrategy {
         _old: ValidatingAdmissionPolicyBinding<'_>,
     ) {
     }
+
+    fn warnings(new: ValidatingAdmissionPolicyBindingAt<'_>) {
+        super::name_warning(new.metadata());
+    }
 }
 
 fn validate_expression(validation: ValidationAt<'_>) {
@@ -130,13 +138,15 @@ fn validate_expression(validation: ValidationAt<'_>) {
     if !blank(&message) && message.text().trim().contains(['\n', '\r']) {
         message.invalid("must not contain line breaks");
     }
-    validation.reason().one_of(&["Forbidden", "Invalid", "RequestEntityTooLarge"]);
+    validation.reason().one_of_if_set(&["Forbidden", "Invalid", "RequestEntityTooLarge"]);
 }
 
 fn audit_annotation(annotation: AuditAnnotationAt<'_>, policy_name: &str) {
     let (key, expression) = (annotation.key(), annotation.value_expression());
-    let full_name = format!("{policy_name}/{}", key.text());
-    key.format_of(&full_name, names::qualified_name);
+    match policy_name {
+        "" => key.invalid("requires metadata.name be non-empty"),
+        _ => key.format_of(&format!("{policy_name}/{}", key.text()), names::qualified_name),
+    }
     match expression.text().trim().len() {
         0 => expression.required("valueExpression is not specified"),
         length if length > AUDIT_EXPRESSION_SIZE_BYTES_MAX => {

@@ -10,6 +10,7 @@ use crate::checks::labels;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, integer};
 use crate::strategy::{Options, Strategy};
+use crate::url::Url;
 use crate::views::admissionregistrationv1::{
     MutatingWebhookConfiguration, MutatingWebhookConfigurationAt, MutatingWebhookMut, ServiceReferenceMut,
     ValidatingWebhookAt, ValidatingWebhookConfiguration, ValidatingWebhookConfigurationAt,
@@ -67,6 +68,10 @@ impl<'a> Strategy<'a> for ValidatingWebhookConfigurationStrategy {
     fn validate_update(_new: ValidatingWebhookConfigurationAt<'_>, _old: ValidatingWebhookConfiguration<'_>) {
     }
 
+    fn warnings(new: ValidatingWebhookConfigurationAt<'_>) {
+        super::name_warning(new.metadata());
+    }
+
     fn cells(configuration: ValidatingWebhookConfiguration<'_>, now: Now) -> Vec<Value> {
         cells![configuration.metadata().name(), configuration.webhooks().len(), now.age(configuration)]
     }
@@ -92,6 +97,10 @@ impl<'a> Strategy<'a> for MutatingWebhookConfigurationStrategy {
 
     fn validate_update(_new: MutatingWebhookConfigurationAt<'_>, _old: MutatingWebhookConfiguration<'_>) {}
 
+    fn warnings(new: MutatingWebhookConfigurationAt<'_>) {
+        super::name_warning(new.metadata());
+    }
+
     fn cells(configuration: MutatingWebhookConfiguration<'_>, now: Now) -> Vec<Value> {
         cells![configuration.metadata().name(), configuration.webhooks().len(), now.age(configuration)]
     }
@@ -111,18 +120,19 @@ fn webhook<'a>(hook: ValidatingWebhookAt<'a>, reinvocation: Option<&Cursor>, kno
     for rule in hook.rules() {
         matching::rule_with_operations(rule);
     }
-    hook.failure_policy().one_of(FAILURE_POLICIES);
-    hook.match_policy().one_of(matching::MATCH_POLICIES);
-    if effects.require("must specify one of None, NoneOnDryRun") {
-        effects.one_of(&["None", "NoneOnDryRun"]);
+    hook.failure_policy().one_of_if_set(FAILURE_POLICIES);
+    hook.match_policy().one_of_if_set(matching::MATCH_POLICIES);
+    if !effects.is_set() {
+        effects.required("must specify one of None, NoneOnDryRun");
     }
+    effects.one_of_if_set(&["None", "NoneOnDryRun"]);
     if timeout.number().is_some_and(|seconds| !(1..=30).contains(&seconds)) {
         timeout.invalid("the timeout value must be between 1 and 30 seconds");
     }
     labels::selector(hook.namespace_selector());
     labels::selector(hook.object_selector());
     if let Some(policy) = reinvocation {
-        policy.one_of(REINVOCATION_POLICIES);
+        policy.one_of_if_set(REINVOCATION_POLICIES);
     }
     client_config(hook.client_config());
     matching::match_conditions(hook.match_conditions());
@@ -157,8 +167,9 @@ fn client_config(client: WebhookClientConfigAt<'_>) {
     } else if address.is_set() {
         url(&address);
     } else {
-        service.name().require("");
-        service.namespace().require("");
+        // Upstream mixes up the two fields.
+        service.namespace().reported_at(&service.name()).require("");
+        service.name().reported_at(&service.namespace()).require("");
         let port = service.port();
         let wrong = names::port_number(port.int());
         if !wrong.is_empty() {
@@ -169,22 +180,21 @@ fn client_config(client: WebhookClientConfigAt<'_>) {
 }
 
 fn url(at: &Cursor<'_>) {
-    let (rest, fragment) = at.text().split_once('#').unwrap_or((at.text(), ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (scheme, rest) = rest.split_once("://").unwrap_or(("", rest));
-    let authority = if scheme.is_empty() { "" } else { rest.split('/').next().unwrap_or_default() };
-    let (user, host) =
-        authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-    if scheme != "https" {
-        at.invalid_as(scheme, format!("'https' is the only allowed URL scheme{WEB_ADDRESS_FORM}"));
+    let url = match Url::parse(at.text()) {
+        Ok(url) => url,
+        Err(why) => return at.required(&format!("url must be a valid URL: {why}{WEB_ADDRESS_FORM}")),
+    };
+    if url.scheme != "https" {
+        at.invalid_as(url.scheme, format!("'https' is the only allowed URL scheme{WEB_ADDRESS_FORM}"));
     }
-    if host.is_empty() {
-        at.invalid_as(host, format!("host must be specified{WEB_ADDRESS_FORM}"));
+    if url.host.is_empty() {
+        at.invalid_as("", format!("host must be specified{WEB_ADDRESS_FORM}"));
     }
+    let authority = at.text().split(['/', '?', '#']).nth(2).filter(|_| url.has_user);
     for (part, noun) in [
-        (user, "user information is"),
-        (Some(fragment).filter(|part| !part.is_empty()), "fragments are"),
-        (Some(query).filter(|part| !part.is_empty()), "query parameters are"),
+        (authority.and_then(|text| Some(text.rsplit_once('@')?.0)), "user information is"),
+        (Some(&*url.fragment).filter(|part| !part.is_empty()), "fragments are"),
+        (Some(&*url.query).filter(|part| !part.is_empty()), "query parameters are"),
     ] {
         if let Some(part) = part {
             at.invalid_as(part, format!("{noun} not permitted in the URL"));
@@ -203,9 +213,8 @@ fn service_path(path: &Cursor<'_>) {
     if !path.text().starts_with('/') {
         path.invalid("must start with a '/'");
     }
-    let mut characters = path.text().chars();
-    characters.next();
-    let rest = characters.as_str();
+    // Upstream skips one byte, whatever it is.
+    let rest = &*String::from_utf8_lossy(&path.text().as_bytes()[1..]);
     for (index, segment) in rest.strip_suffix('/').unwrap_or(rest).split('/').enumerate() {
         if segment.is_empty() {
             path.invalid(format!("segment[{index}] may not be empty"));

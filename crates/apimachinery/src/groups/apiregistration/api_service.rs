@@ -18,7 +18,8 @@ impl<'a> Strategy<'a> for APIServiceStrategy {
     type Object = APIService<'a>;
 
     /// The name for the core group is `v1.`.
-    const OPTIONS: Options = Options { name_format: names::path_segment, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { name_format: names::path_segment, has_plain_finalizers: true, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Service", "The reference to the service that hosts this API endpoint."),
@@ -39,7 +40,7 @@ impl<'a> Strategy<'a> for APIServiceStrategy {
         let (metadata, spec) = (service.metadata(), service.spec());
         let (name, group, version) = (metadata.name(), spec.group(), spec.version());
         let required = format!("{}.{}", version.text(), group.text());
-        if !name.is_empty() && name.text() != required {
+        if !name.is_empty() && name.text() != required && names::path_segment(name.text()).is_empty() {
             name.invalid(format!("must be `spec.version+\".\"+spec.group`: {required:?}"));
         }
         if group.is_empty() && version.text() != "v1" {
@@ -56,7 +57,7 @@ impl<'a> Strategy<'a> for APIServiceStrategy {
             (spec.service(), spec.ca_bundle(), spec.insecure_skip_tls_verify());
         if !backend.is_set() {
             if !authority.is_empty() {
-                let shown = format!("{} bytes", authority.len() / 4 * 3);
+                let shown = format!("{} bytes", authority.text().trim_end_matches('=').len() * 3 / 4);
                 authority.invalid_as(shown, "local APIServices may not have a caBundle");
             }
             if insecure.is_true() {

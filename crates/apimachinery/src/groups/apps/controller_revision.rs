@@ -17,10 +17,11 @@ impl<'a> Strategy<'a> for ControllerRevisionStrategy {
         AGE,
     ];
 
-    fn validate(revision: ControllerRevisionAt<'_>, _old: Option<ControllerRevision<'_>>) {
+    fn validate(revision: ControllerRevisionAt<'_>, old: Option<ControllerRevision<'_>>) {
         revision.revision().not_negative();
         let data = revision.data();
         match data.json() {
+            _ if old.is_some() => {}
             Value::Null => data.required("data is mandatory"),
             Value::Object(_) => {}
             _ => data.required("data must be a valid JSON object"),

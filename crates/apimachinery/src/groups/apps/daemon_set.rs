@@ -20,17 +20,20 @@ use crate::{Value, printer};
 pub const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
+    // Upstream's conversion always writes the annotation, so the client is its field manager.
+    |mut set: DaemonSetMut<'_>| {
+        if set.view().metadata().annotation(TEMPLATE_GENERATION).is_none() {
+            set.metadata().set_annotation(TEMPLATE_GENERATION, "0");
+        }
+    },
     |mut spec: DaemonSetSpecMut<'_>| {
         spec.revision_history_limit().set_default(10);
         spec.update_strategy().set_default(json!({}));
     },
-    |mut strategy: DaemonSetUpdateStrategyMut<'_>| {
-        strategy.type_().set_default("RollingUpdate");
-        default_rolling_update(strategy);
-    },
+    default_strategy,
     |mut rolling: RollingUpdateDaemonSetMut<'_>| {
         rolling.max_surge().set_default(0);
-        rolling.max_unavailable().set_default(1);
+        rolling.max_unavailable().set_default(0);
     }
 ];
 
@@ -63,10 +66,11 @@ impl<'a> Strategy<'a> for DaemonSetStrategy {
 
     fn prepare_create(mut set: DaemonSetMut<'_>, _context: &Context<'_>) {
         let generation = template_generation(set.view()).max(1);
-        set.metadata().set_annotation(TEMPLATE_GENERATION, &generation.to_string());
+        set_template_generation(&mut set, generation);
     }
 
     fn validate(set: DaemonSetAt<'_>, _old: Option<DaemonSet<'_>>) {
+        workload::number_annotation(set.metadata(), TEMPLATE_GENERATION);
         let spec = set.spec();
         labels::selector(spec.selector());
         labels::selected_by(spec.template().metadata().labels(), spec.selector().view());
@@ -101,9 +105,9 @@ impl<'a> Strategy<'a> for DaemonSetStrategy {
     }
 
     fn prepare_update(mut set: DaemonSetMut<'_>, old: DaemonSet<'_>, _context: &Context<'_>) {
-        let is_changed = set.view().spec().template().json() != old.spec().template().json();
+        let is_changed = !set.view().spec().template().is_same(old.spec().template());
         let generation = template_generation(old) + i64::from(is_changed);
-        set.metadata().set_annotation(TEMPLATE_GENERATION, &generation.to_string());
+        set_template_generation(&mut set, generation);
     }
 
     fn validate_update(set: DaemonSetAt<'_>, old: DaemonSet<'_>) {
@@ -112,6 +116,12 @@ impl<'a> Strategy<'a> for DaemonSetStrategy {
 
     fn warnings(set: DaemonSetAt<'_>) {
         pod_template::warnings(set.spec().template());
+    }
+
+    fn update_warnings(set: DaemonSetAt<'_>, old: DaemonSet<'_>) {
+        if template_generation(set.view()) != template_generation(old) {
+            Self::warnings(set);
+        }
     }
 
     fn cells(set: DaemonSet<'_>, now: Now) -> Vec<Value> {
@@ -153,9 +163,17 @@ impl Subresource<'_, Status> for DaemonSetStrategy {
     }
 }
 
-fn default_rolling_update(mut strategy: DaemonSetUpdateStrategyMut<'_>) {
+fn default_strategy(mut strategy: DaemonSetUpdateStrategyMut<'_>) {
+    strategy.type_().set_default("RollingUpdate");
     if strategy.view().type_() == "RollingUpdate" {
-        strategy.rolling_update().set_default(json!({}));
+        strategy.rolling_update().max_unavailable().set_default(1);
+    }
+}
+
+/// Leaves what is no number for validation to refuse.
+fn set_template_generation(set: &mut DaemonSetMut<'_>, generation: i64) {
+    if set.view().metadata().annotation(TEMPLATE_GENERATION).is_none_or(|sent| sent.parse::<i64>().is_ok()) {
+        set.metadata().set_annotation(TEMPLATE_GENERATION, &generation.to_string());
     }
 }
 

@@ -7,29 +7,26 @@ use crate::Value;
 use crate::checks::{go, percent};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES, SELECTOR};
-use crate::groups::core::{pod_template, replication_controller};
+use crate::groups::core::{pod, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Generation, MetadataField, Options, Scalable, Status, Strategy, Subresource};
 use crate::views::appsv1::{
-    Deployment, DeploymentAt, DeploymentSpecMut, DeploymentStrategyMut, RollingUpdateDeploymentMut,
+    Deployment, DeploymentAt, DeploymentMut, DeploymentSpecMut, DeploymentStrategyMut,
 };
 use crate::views::{Fill, ViewMut};
 
+/// The revision that an old API asked to go back to.
+const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
+
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
+    normalize_rollback,
     |mut spec: DeploymentSpecMut<'_>| {
         spec.progress_deadline_seconds().set_default(600);
         spec.replicas().set_default(1);
         spec.revision_history_limit().set_default(10);
         spec.strategy().set_default(json!({}));
     },
-    |mut strategy: DeploymentStrategyMut<'_>| {
-        strategy.type_().set_default("RollingUpdate");
-        default_rolling_update(strategy);
-    },
-    |mut rolling: RollingUpdateDeploymentMut<'_>| {
-        rolling.max_surge().set_default("25%");
-        rolling.max_unavailable().set_default("25%");
-    }
+    default_strategy,
 ];
 
 pub(crate) struct DeploymentStrategy;
@@ -63,7 +60,7 @@ impl<'a> Strategy<'a> for DeploymentStrategy {
     fn validate(deployment: DeploymentAt<'_>, _old: Option<Deployment<'_>>) {
         let spec = deployment.spec();
         spec.replicas().not_negative();
-        workload::selector_and_template(spec.selector(), spec.template(), "deployment", "ReplicaSet");
+        workload::selector_and_template(spec.selector(), spec.template());
         let strategy = spec.strategy();
         let rolling = strategy.rolling_update();
         match strategy.type_().text() {
@@ -87,6 +84,8 @@ impl<'a> Strategy<'a> for DeploymentStrategy {
         }
         spec.min_ready_seconds().not_negative();
         spec.revision_history_limit().not_negative();
+        let revision = Value::from(workload::number_annotation(deployment.metadata(), ROLLBACK_TO));
+        spec.child("rollback").child("version").with(&revision).not_negative();
         spec.progress_deadline_seconds().not_negative();
         let deadline = spec.progress_deadline_seconds();
         if deadline.number().is_some_and(|deadline| deadline <= spec.min_ready_seconds().int()) {
@@ -100,6 +99,11 @@ impl<'a> Strategy<'a> for DeploymentStrategy {
 
     fn warnings(deployment: DeploymentAt<'_>) {
         pod_template::warnings(deployment.spec().template());
+    }
+
+    fn create_warnings(deployment: DeploymentAt<'_>) {
+        pod::warnings::of_name(deployment.metadata(), pod_template::NAME_IS_USED_IN);
+        Self::warnings(deployment);
     }
 
     fn cells(deployment: Deployment<'_>, now: Now) -> Vec<Value> {
@@ -141,8 +145,20 @@ impl Scalable<'_> for DeploymentStrategy {
     }
 }
 
-fn default_rolling_update(mut strategy: DeploymentStrategyMut<'_>) {
+fn default_strategy(mut strategy: DeploymentStrategyMut<'_>) {
+    strategy.type_().set_default("RollingUpdate");
     if strategy.view().type_() == "RollingUpdate" {
-        strategy.rolling_update().set_default(json!({}));
+        strategy.rolling_update().max_surge().set_default("25%");
+        strategy.rolling_update().max_unavailable().set_default("25%");
+    }
+}
+
+/// Upstream stores the number, so its spelling is lost.
+fn normalize_rollback(mut deployment: DeploymentMut<'_>) {
+    let Some(text) = deployment.view().metadata().annotation(ROLLBACK_TO) else { return };
+    if text.is_empty() {
+        deployment.metadata().remove_annotation(ROLLBACK_TO);
+    } else if let Ok(revision) = text.parse::<i64>() {
+        deployment.metadata().set_annotation(ROLLBACK_TO, &revision.to_string());
     }
 }

@@ -4,7 +4,7 @@ use super::workload;
 use crate::Value;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
-use crate::groups::core::{pod_template, replication_controller};
+use crate::groups::core::{pod, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells};
 use crate::strategy::{Options, Scalable, Status, Strategy, Subresource};
 use crate::views::appsv1::{ReplicaSet, ReplicaSetAt, ReplicaSetSpecMut};
@@ -25,7 +25,7 @@ impl<'a> Strategy<'a> for ReplicaSetStrategy {
         let spec = set.spec();
         spec.replicas().not_negative();
         spec.min_ready_seconds().not_negative();
-        workload::selector_and_template(spec.selector(), spec.template(), "deployment", "ReplicaSet");
+        workload::selector_and_template(spec.selector(), spec.template());
     }
 
     fn validate_update(set: ReplicaSetAt<'_>, old: ReplicaSet<'_>) {
@@ -34,6 +34,11 @@ impl<'a> Strategy<'a> for ReplicaSetStrategy {
 
     fn warnings(set: ReplicaSetAt<'_>) {
         pod_template::warnings(set.spec().template());
+    }
+
+    fn create_warnings(set: ReplicaSetAt<'_>) {
+        pod::warnings::of_name(set.metadata(), pod_template::NAME_IS_USED_IN);
+        Self::warnings(set);
     }
 
     fn cells(set: ReplicaSet<'_>, now: Now) -> Vec<Value> {

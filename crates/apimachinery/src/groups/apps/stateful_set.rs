@@ -1,19 +1,21 @@
 //! StatefulSet.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::workload;
-use crate::checks::{go, percent};
+use crate::checks::{go, labels, percent};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES};
 use crate::groups::core::{persistent_volume_claim, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Scalable, Status, Strategy, Subresource};
+use crate::strategy::{Options, Scalable, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::appsv1::{
     RollingUpdateStatefulSetStrategyMut, StatefulSet, StatefulSetAt,
     StatefulSetPersistentVolumeClaimRetentionPolicyMut, StatefulSetSpec, StatefulSetSpecMut,
 };
-use crate::views::corev1::PodTemplateSpecMut;
+use crate::views::corev1::{PodTemplateSpecAt, PodTemplateSpecMut};
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names};
 
@@ -40,13 +42,14 @@ impl<'a> Strategy<'a> for StatefulSetStrategy {
 
     const OPTIONS: Options = Options {
         name_format: names::dns1123_label,
+        update_warnings: UpdateWarnings::Always,
         pod_spec_path: pod_template::POD_SPEC_PATH,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Ready", "Number of the pod with ready state"), AGE, CONTAINERS, IMAGES];
 
-    fn validate(set: StatefulSetAt<'_>, _old: Option<StatefulSet<'_>>) {
+    fn validate(set: StatefulSetAt<'_>, old: Option<StatefulSet<'_>>) {
         let spec = set.spec();
         let management = spec.pod_management_policy();
         if management.require("") && !matches!(management.text(), "OrderedReady" | "Parallel") {
@@ -79,20 +82,24 @@ impl<'a> Strategy<'a> for StatefulSetStrategy {
         let retention = spec.persistent_volume_claim_retention_policy();
         retention.when_deleted().one_of(&["Retain", "Delete"]);
         retention.when_scaled().one_of(&["Retain", "Delete"]);
-        for template in spec.volume_claim_templates() {
+        for template in spec.volume_claim_templates().iter().filter(|_| old.is_none()) {
             persistent_volume_claim::validate_spec(template.spec());
         }
         spec.replicas().not_negative();
         spec.min_ready_seconds().not_negative();
         spec.ordinals().start().not_negative();
-        spec.service_name().format(names::dns1123_label);
-        let template = template_with_claims(spec.view());
-        workload::selector_and_template(
-            spec.selector(),
-            spec.template().with(&template).typed(),
-            "statefulset",
-            "StatefulSet",
-        );
+        if old.is_none() {
+            spec.service_name().format(names::dns1123_label);
+        }
+        if workload::selector(spec.selector(), spec.template(), "statefulset", "") {
+            let of_pods = template_of_pods(spec.view());
+            let template: PodTemplateSpecAt<'_> = spec.template().with(&of_pods).typed();
+            pod_template::validate(template);
+            // Upstream reports these errors twice.
+            labels::labels(template.metadata().labels().reported_in(&template));
+            labels::annotations(template.metadata().annotations().reported_in(&template));
+        }
+        pod_template::long_running(spec.template(), "StatefulSet");
     }
 
     fn validate_update(set: StatefulSetAt<'_>, old: StatefulSet<'_>) {
@@ -119,6 +126,20 @@ impl<'a> Strategy<'a> for StatefulSetStrategy {
 
     fn warnings(set: StatefulSetAt<'_>) {
         pod_template::warnings(set.spec().template());
+        for claim in set.spec().volume_claim_templates() {
+            persistent_volume_claim::spec_warnings(claim.spec().reported_at(&claim));
+        }
+        history_warning(set);
+    }
+
+    fn update_warnings(set: StatefulSetAt<'_>, old: StatefulSet<'_>) {
+        if set.metadata().generation().differs_from(old.metadata().generation()) {
+            pod_template::warnings(set.spec().template());
+        }
+        for claim in set.spec().volume_claim_templates() {
+            persistent_volume_claim::spec_warnings(claim.spec().reported_as(&claim, "Spec"));
+        }
+        history_warning(set);
     }
 
     fn cells(set: StatefulSet<'_>, now: Now) -> Vec<Value> {
@@ -144,7 +165,9 @@ impl Subresource<'_, Status> for StatefulSetStrategy {
         status.observed_generation().not_negative();
         workload::collision_count(status.collision_count(), old.status().collision_count());
         replication_controller::within_replicas(&parts, status.replicas().view());
-        replication_controller::within_ready(available, ready.view());
+        if available.view() > ready.view() {
+            available.invalid("cannot be greater than status.readyReplicas");
+        }
     }
 }
 
@@ -165,17 +188,26 @@ fn default_strategy_and_claims(mut spec: StatefulSetSpecMut<'_>) {
     }
 }
 
-/// The template may mount the set's claims, because each pod gets a volume for each claim.
-fn template_with_claims(spec: StatefulSetSpec<'_>) -> Value {
+fn history_warning(set: StatefulSetAt<'_>) {
+    let limit = set.spec().revision_history_limit();
+    if limit.int() < 0 {
+        limit.warn("a negative value retains all historical revisions; a value >= 0 is recommended");
+    }
+}
+
+/// The controller sets the hostname and the subdomain of each pod, and gives it a volume for each claim.
+fn template_of_pods(spec: StatefulSetSpec<'_>) -> Value {
     let mut template = spec.template().json().clone();
-    let names: Vec<&str> =
+    let mut writer = PodTemplateSpecMut::of(&mut template);
+    writer.spec().hostname().remove();
+    writer.spec().subdomain().remove();
+    let names: BTreeSet<&str> =
         spec.volume_claim_templates().iter().map(|claim| claim.metadata().name()).collect();
     if !names.is_empty() && spec.template().spec().is_set() {
         let claimed =
             names.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
-        let own = spec.template().spec().volumes().iter().filter(|volume| !names.contains(&volume.name()));
-        let volumes = claimed.chain(own.map(|volume| volume.json().clone())).collect();
-        PodTemplateSpecMut::of(&mut template).spec().volumes().set_json(volumes);
+        let own = spec.template().spec().volumes().iter().filter(|volume| !names.contains(volume.name()));
+        writer.spec().volumes().set_json(claimed.chain(own.map(|volume| volume.json().clone())).collect());
     }
     template
 }

@@ -6,62 +6,81 @@
 
 use serde_json::json;
 
-use super::metrics;
-use crate::Value;
+use super::{horizontal_pod_autoscaler, metrics};
+use crate::schema::Schema;
 use crate::strategy::Conversion;
 use crate::views::autoscalingv2::{
-    HPAScalingRules, HorizontalPodAutoscalerBehavior, HorizontalPodAutoscalerMut, MetricSpec, MetricStatus,
+    HPAScalingRules, HorizontalPodAutoscalerBehavior, HorizontalPodAutoscalerCondition,
+    HorizontalPodAutoscalerMut, HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec,
+    MetricStatus,
 };
+use crate::views::metav1::LabelSelector;
 use crate::views::{List, View, ViewMut, autoscalingv1};
+use crate::{Object, Value, json, schema};
 
 const METRICS_ANNOTATION: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const BEHAVIOR_ANNOTATION: &str = "autoscaling.alpha.kubernetes.io/behavior";
 const CONDITIONS_ANNOTATION: &str = "autoscaling.alpha.kubernetes.io/conditions";
 const CURRENT_METRICS_ANNOTATION: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
+const ANNOTATIONS: [&str; 4] =
+    [METRICS_ANNOTATION, BEHAVIOR_ANNOTATION, CONDITIONS_ANNOTATION, CURRENT_METRICS_ANNOTATION];
 
 pub(super) const V1: Conversion =
     Conversion { stored_as: ("autoscaling", "v2"), to_storage: to_v2, from_storage: to_v1 };
 
-/// Fields of one kind of metric: the older name, and the path in version 2. `*` stands for `target` in a specification
-/// and for `current` in a status.
-type Names = [(&'static str, &'static [&'static str])];
+/// A field of one kind of metric: its older name, its path in version 2, and whether it is written as `"0"` if it is
+/// unset, in a specification and in a status. `*` stands for `target` in the former and for `current` in the latter.
+type Field = (&'static str, &'static [&'static str], [bool; 2]);
 
-const NAME: &[&str] = &["metric", "name"];
+const OPTIONAL: [bool; 2] = [false, false];
+const NAME: Field = ("metricName", &["metric", "name"], OPTIONAL);
 const SELECTOR: &[&str] = &["metric", "selector"];
-
-const UTILIZATION: &[&str] = &["*", "averageUtilization"];
-
+const UTILIZATION: Field = ("*AverageUtilization", &["*", "averageUtilization"], OPTIONAL);
 const AVERAGE: &[&str] = &["*", "averageValue"];
-
 const VALUE: &[&str] = &["*", "value"];
+const RESOURCE: [Field; 4] = [
+    ("name", &["name"], OPTIONAL),
+    UTILIZATION,
+    ("*AverageValue", AVERAGE, [false, true]),
+    ("container", &["container"], OPTIONAL),
+];
 
-const SOURCES: &[(&str, &Names)] = &[
-    ("resource", &[("name", &["name"]), ("*AverageUtilization", UTILIZATION), ("*AverageValue", AVERAGE)]),
-    (
-        "containerResource",
-        &[
-            ("name", &["name"]),
-            ("*AverageUtilization", UTILIZATION),
-            ("*AverageValue", AVERAGE),
-            ("container", &["container"]),
-        ],
-    ),
-    ("pods", &[("metricName", NAME), ("*AverageValue", AVERAGE), ("selector", SELECTOR)]),
+/// In the order in which upstream writes them.
+const SOURCES: &[(&str, &[Field])] = &[
     (
         "object",
         &[
-            ("target", &["describedObject"]),
-            ("metricName", NAME),
-            ("*Value", VALUE),
-            ("selector", SELECTOR),
-            ("averageValue", AVERAGE),
+            ("target", &["describedObject"], OPTIONAL),
+            NAME,
+            ("*Value", VALUE, [true, true]),
+            ("selector", SELECTOR, OPTIONAL),
+            ("averageValue", AVERAGE, OPTIONAL),
         ],
     ),
+    ("pods", &[NAME, ("*AverageValue", AVERAGE, [true, true]), ("selector", SELECTOR, OPTIONAL)]),
+    ("resource", &RESOURCE),
+    ("containerResource", &RESOURCE),
     (
         "external",
-        &[("metricName", NAME), ("metricSelector", SELECTOR), ("*Value", VALUE), ("*AverageValue", AVERAGE)],
+        &[
+            NAME,
+            ("metricSelector", SELECTOR, OPTIONAL),
+            ("*Value", VALUE, [false, true]),
+            ("*AverageValue", AVERAGE, OPTIONAL),
+        ],
     ),
 ];
+
+/// The annotations exist only in version 1.
+pub(super) fn remove_annotations(mut autoscaler: HorizontalPodAutoscalerMut<'_>) {
+    let tolerances =
+        ["up", "down"].map(|way| format!("autoscaling.alpha.kubernetes.io/scale-{way}-tolerance"));
+    for name in ANNOTATIONS.into_iter().chain(tolerances.iter().map(String::as_str)) {
+        if autoscaler.view().metadata().annotation(name).is_some() {
+            autoscaler.metadata().remove_annotation(name);
+        }
+    }
+}
 
 fn to_v2(mut object: Value) -> Value {
     let mut v1 = autoscalingv1::HorizontalPodAutoscalerMut::of(&mut object);
@@ -69,119 +88,152 @@ fn to_v2(mut object: Value) -> Value {
     let current = v1.status().current_cpu_utilization_percentage().remove();
     let mut v2 = HorizontalPodAutoscalerMut::of(&mut object);
     v2.api_version().set("autoscaling/v2");
-    let names = [METRICS_ANNOTATION, BEHAVIOR_ANNOTATION, CONDITIONS_ANNOTATION, CURRENT_METRICS_ANNOTATION];
-    let [targets, behavior, conditions, current_metrics] = names.map(|name| {
-        let value = serde_json::from_str::<Value>(v2.view().metadata().annotation(name)?).ok()?;
-        v2.metadata().remove_annotation(name);
-        Some(value)
-    });
+    let [targets, behavior, conditions, current_metrics] =
+        ANNOTATIONS.map(|name| serde_json::from_str::<Value>(v2.view().metadata().annotation(name)?).ok());
     if v2.spec().is_set() {
-        let mut all = targets.map(|targets| newer(&targets, "target")).unwrap_or_default();
-        let percentage = target.as_i64().or(all.is_empty().then_some(metrics::DEFAULT_CPU_PERCENTAGE));
-        all.extend(percentage.map(metrics::cpu_target));
-        v2.spec().metrics().set_json(all.into());
-        v2.spec().behavior().set_json(behavior.map(plain_names).into());
+        let targets = targets.and_then(|all| newer(&all, "target"));
+        v2.spec().metrics().set_json(typed::<HorizontalPodAutoscalerSpec<'_>>("metrics", targets));
+        if let Some(percentage) = target.as_i64() {
+            v2.spec().metrics().push(metrics::cpu_target(percentage));
+        }
+        let behavior = typed::<HorizontalPodAutoscalerSpec<'_>>("behavior", behavior.map(plain_names));
+        let sent = HorizontalPodAutoscalerBehavior::of(&behavior);
+        // Upstream validates the rules before they get their defaults.
+        let lacks = |rules: HPAScalingRules<'_>| rules.is_set() && rules.policies().is_empty();
+        let is_invalid = lacks(sent.scale_up()) || lacks(sent.scale_down());
+        if !json::is_zero(&behavior) {
+            v2.spec().behavior().set_json(behavior.clone());
+        }
+        horizontal_pod_autoscaler::default_spec(v2.spec());
+        if is_invalid {
+            v2.spec().behavior().set_json(behavior);
+        }
     }
     if v2.status().is_set() {
-        let cpu = json!({"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": current}}});
+        let cpu = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": current}}}]);
         // The annotation has more details about the CPU utilization than the field.
         let all =
-            current_metrics.map(|all| newer(&all, "current")).or((!current.is_null()).then(|| vec![cpu]));
-        v2.status().current_metrics().set_json(all.into());
-        v2.status().conditions().set_json(conditions.into());
+            current_metrics.and_then(|all| newer(&all, "current")).or((!current.is_null()).then_some(cpu));
+        v2.status()
+            .current_metrics()
+            .set_json(typed::<HorizontalPodAutoscalerStatus<'_>>("currentMetrics", all));
+        v2.status()
+            .conditions()
+            .set_json(typed::<HorizontalPodAutoscalerStatus<'_>>("conditions", conditions));
     }
+    remove_annotations(v2);
     object
+}
+
+/// What the field of the type `V` holds of `value`. Upstream ignores an annotation with values of other types.
+fn typed<'a, V: View<'a>>(field: &str, value: Option<Value>) -> Value {
+    let (schema::Kind::Ref(type_name), Some(value)) = (V::schema_kind(), value) else { return Value::Null };
+    let mut owner = json!({field: value});
+    json::prune(Schema::builtin(), type_name, &mut owner).map_or(Value::Null, |_| owner[field].take())
 }
 
 fn to_v1(mut object: Value) -> Value {
     let mut v2 = HorizontalPodAutoscalerMut::of(&mut object);
     let (targets, behavior) = (v2.spec().metrics().remove(), v2.spec().behavior().remove());
     let (current, conditions) = (v2.status().current_metrics().remove(), v2.status().conditions().remove());
-    let mut targets: Vec<MetricSpec<'_>> = List::of(&targets).iter().collect();
-    let target = targets.iter().enumerate().find_map(|(index, metric)| {
-        Some(index)
-            .filter(|_| metric.resource().name() == "cpu")
-            .zip(metric.resource().target().average_utilization())
-    });
-    let current = List::<MetricStatus>::of(&current);
-    let of_cpu = current.iter().map(|metric| metric.resource()).filter(|resource| resource.name() == "cpu");
-    let utilization = of_cpu.filter_map(|resource| resource.current().average_utilization()).next();
+    let (targets, current) = (List::<MetricSpec>::of(&targets), List::<MetricStatus>::of(&current));
+    let cpu_target = |metric: MetricSpec<'_>| {
+        let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+        metric.resource().target().average_utilization().filter(|_| is_cpu)
+    };
+    let cpu_use = |metric: MetricStatus<'_>| {
+        let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+        metric.resource().current().average_utilization().filter(|_| is_cpu)
+    };
+    let others = targets.iter().filter(|metric| cpu_target(*metric).is_none());
+    let conditions: Vec<Value> = List::of(&conditions).iter().map(older_condition).collect();
 
     let mut v1 = autoscalingv1::HorizontalPodAutoscalerMut::of(&mut object);
     v1.api_version().set("autoscaling/v1");
-    if let Some((index, percentage)) = target {
-        targets.remove(index);
-        v1.spec().target_cpu_utilization_percentage().set(percentage);
-    }
-    v1.status().current_cpu_utilization_percentage().set_json(utilization.into());
+    v1.spec().target_cpu_utilization_percentage().set_json(targets.iter().find_map(cpu_target).into());
+    v1.status().current_cpu_utilization_percentage().set_json(current.iter().rev().find_map(cpu_use).into());
     for (name, carried) in [
-        (METRICS_ANNOTATION, older(targets.into_iter().map(View::json), "target")),
-        (BEHAVIOR_ANNOTATION, behavior.option().map(|behavior| go_behavior(View::of(behavior)))),
-        (CURRENT_METRICS_ANNOTATION, older(current.as_slice().iter(), "current")),
-        (CONDITIONS_ANNOTATION, conditions.option().cloned()),
+        (METRICS_ANNOTATION, others.map(|metric| older(metric.json(), "target")).collect()),
+        (BEHAVIOR_ANNOTATION, behavior.option().map(|behavior| go_behavior(View::of(behavior))).into()),
+        (CURRENT_METRICS_ANNOTATION, current.iter().map(|metric| older(metric.json(), "current")).collect()),
+        (CONDITIONS_ANNOTATION, Value::Array(conditions)),
     ] {
-        if let Some(carried) = carried {
-            v1.metadata().set_annotation(name, &carried.to_string());
+        if !json::is_zero(&carried) {
+            v1.metadata().set_annotation(name, &crate::status::go_json(&carried));
         }
     }
     object
 }
 
-/// Converts metrics to the format of the annotation. `None` if there are none.
-fn older<'a>(metrics: impl Iterator<Item = &'a Value>, which: &str) -> Option<Value> {
-    let older = |metric: &Value| {
-        let mut renamed = json!({"type": metric["type"]});
-        for (source, names) in SOURCES.iter().filter(|(source, _)| metric[source].is_object()) {
-            renamed[source] = json!({});
-            for (name, path) in *names {
-                let found =
-                    path.iter().try_fold(&metric[source], |value, step| value.get(step.replace('*', which)));
-                if let Some(found) = found.filter(|found| !found.is_null()) {
-                    renamed[source][name.replace('*', which)] = found.clone();
-                }
-            }
+/// A metric in the format of the annotation.
+fn older(metric: &Value, which: &str) -> Value {
+    let mut renamed = json!({"type": metric["type"]});
+    for (source, fields) in SOURCES.iter().filter(|(source, _)| metric[source].is_object()) {
+        renamed[source] = json!({});
+        for (name, path, has_zero) in *fields {
+            let found = path.iter().fold(&metric[source], |value, step| &value[step.replace('*', which)]);
+            renamed[source][name.replace('*', which)] = match found {
+                Value::Null if has_zero[usize::from(which == "current")] => "0".into(),
+                Value::Null => continue,
+                _ if *path == SELECTOR => older_selector(View::of(found)),
+                Value::Object(_) => in_order(found, &["kind", "name", "apiVersion"]),
+                _ => found.clone(),
+            };
         }
-        renamed
-    };
-    Some(metrics.map(older).collect::<Vec<_>>()).filter(|all| !all.is_empty()).map(Value::Array)
+    }
+    renamed
 }
 
-/// Converts metrics of an annotation to version 2. Clients may have written them with the new names already.
-fn newer(metrics: &Value, which: &str) -> Vec<Value> {
+fn older_condition(condition: HorizontalPodAutoscalerCondition<'_>) -> Value {
+    in_order(condition.json(), &["type", "status", "lastTransitionTime", "reason", "message"])
+}
+
+fn older_selector(selector: LabelSelector<'_>) -> Value {
+    let mut sorted = in_order(selector.json(), &["matchLabels", "matchExpressions"]);
+    // The fields of a requirement are in alphabetical order too.
+    sorted.as_object_mut().into_iter().flatten().for_each(|(_, part)| part.sort_all_objects());
+    sorted
+}
+
+fn in_order(value: &Value, names: &[&str]) -> Value {
+    let members = names.iter().filter_map(|name| Some(((*name).to_owned(), value.get(name)?.clone())));
+    members.collect::<Object>().into()
+}
+
+/// Converts the metrics of an annotation to version 2. `None` if they are no list.
+fn newer(metrics: &Value, which: &str) -> Option<Value> {
     let newer = |metric: &Value| {
         let mut renamed = json!({"type": metric["type"]});
-        for (source, names) in SOURCES.iter().filter(|(source, _)| metric[source].is_object()) {
-            let sent = &metric[source];
-            if ["metric", "current"].iter().any(|name| sent.get(name).is_some())
-                || sent["target"].get("type").is_some()
-            {
-                renamed[source] = sent.clone();
-                continue;
+        for (source, fields) in SOURCES.iter().filter(|(source, _)| metric[source].is_object()) {
+            let own = &mut renamed[source];
+            for (name, path, has_zero) in *fields {
+                let value = match &metric[source][name.replace('*', which)] {
+                    Value::Null if has_zero[usize::from(which == "current")] => "0".into(),
+                    value => value.clone(),
+                };
+                *path.iter().fold(&mut *own, |owner, step| &mut owner[step.replace('*', which)]) = value;
             }
-            renamed[source] = json!({});
-            let found =
-                names.iter().filter_map(|(name, path)| Some((sent.get(name.replace('*', which))?, path)));
-            for (value, path) in found {
-                let Some((last, parents)) = path.split_last() else { continue };
-                let owner = parents
-                    .iter()
-                    .fold(&mut renamed[source], |owner, step| &mut owner[step.replace('*', which)]);
-                owner[last] = value.clone();
-            }
-            if let Some(target) = renamed[source].get_mut("target").filter(|_| which == "target") {
-                let kinds = [
-                    ("averageUtilization", "Utilization"),
-                    ("averageValue", "AverageValue"),
-                    ("value", "Value"),
-                ];
-                if let Some((_, kind)) = kinds.iter().find(|(field, _)| target.get(field).is_some()) {
-                    target["type"] = json!(kind);
-                }
+            if which == "target" {
+                set_target_type(source, &mut own[which]);
             }
         }
         renamed
     };
-    metrics.as_array().into_iter().flatten().map(newer).collect()
+    Some(metrics.as_array()?.iter().map(newer).collect())
+}
+
+fn set_target_type(source: &str, target: &mut Value) {
+    let has = |field: &str| !target[field].is_null();
+    let type_ = match source {
+        _ if has("averageUtilization") => "Utilization",
+        "object" if !has("averageValue") => "Value",
+        "external" if has("value") => "Value",
+        _ => "AverageValue",
+    };
+    if type_ == "AverageValue" && target["value"] == "0" {
+        target["value"] = Value::Null;
+    }
+    target["type"] = type_.into();
 }
 
 /// A behavior with the names of upstream's internal types.
@@ -223,7 +275,7 @@ mod tests {
     fn what_version_1_does_not_know_travels_in_annotations() {
         let stored = json!({
             "apiVersion": "autoscaling/v2", "metadata": {"name": "a"},
-            "spec": {"maxReplicas": 3, "metrics": [
+            "spec": {"minReplicas": 1, "maxReplicas": 3, "metrics": [
                 {"type": "Pods", "pods": {"metric": {"name": "x"}, "target": {"type": "AverageValue", "averageValue": "1500m"}}},
                 {"type": "Object", "object": {"describedObject": {"kind": "Service", "name": "s"},
                     "metric": {"name": "y"}, "target": {"type": "Value", "value": "9"}}},
@@ -231,7 +283,10 @@ mod tests {
             ]},
         });
         let shown = to_v1(stored.clone());
-        assert_eq!(shown["spec"], json!({"maxReplicas": 3, "targetCPUUtilizationPercentage": 50}));
+        assert_eq!(
+            shown["spec"],
+            json!({"minReplicas": 1, "maxReplicas": 3, "targetCPUUtilizationPercentage": 50})
+        );
         assert_eq!(
             shown["metadata"]["annotations"][METRICS_ANNOTATION],
             r#"[{"type":"Pods","pods":{"metricName":"x","targetAverageValue":"1500m"}},{"type":"Object","object":{"target":{"kind":"Service","name":"s"},"metricName":"y","targetValue":"9"}}]"#

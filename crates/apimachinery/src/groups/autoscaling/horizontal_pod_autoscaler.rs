@@ -9,16 +9,18 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Options, Status, Strategy, Subresource};
 use crate::views::autoscalingv2::{
     HPAScalingRulesAt, HorizontalPodAutoscaler, HorizontalPodAutoscalerAt, HorizontalPodAutoscalerSpecMut,
+    MetricSpec,
 };
 use crate::views::{Fill, ViewMut, autoscalingv1};
 
 const STABILIZATION_S_MAX: i64 = 3_600;
 const POLICY_PERIOD_S_MAX: i64 = 1_800;
 
-pub(super) const DEFAULTS: &[Defaulter] =
-    defaulters![default_spec, |mut spec: autoscalingv1::HorizontalPodAutoscalerSpecMut<'_>| spec
-        .min_replicas()
-        .set_default(1),];
+pub(super) const DEFAULTS: &[Defaulter] = defaulters![
+    conversion::remove_annotations,
+    default_spec,
+    |mut spec: autoscalingv1::HorizontalPodAutoscalerSpecMut<'_>| spec.min_replicas().set_default(1),
+];
 
 pub(crate) struct HorizontalPodAutoscalerStrategy;
 
@@ -49,9 +51,14 @@ impl<'a> Strategy<'a> for HorizontalPodAutoscalerStrategy {
         if least.number().is_some_and(|least| most.int() < least) {
             most.invalid_as(most.int(), "must be greater than or equal to `minReplicas`");
         }
-        metrics::reference(spec.scale_target_ref());
-        for metric in spec.metrics() {
-            metrics::validate(metric);
+        let target = spec.scale_target_ref();
+        metrics::reference(target, target.kind().text() == "ReplicationController");
+        spec.metrics().iter().for_each(metrics::validate);
+        let needs_no_pods = |metric: MetricSpec<'_>| matches!(metric.type_(), "Object" | "External");
+        if least.view() == Some(0) && !spec.metrics().view().iter().any(needs_no_pods) {
+            spec.metrics().forbidden(
+                "must specify at least one Object or External metric to support scaling to zero replicas",
+            );
         }
         scaling_rules(spec.behavior().scale_up());
         scaling_rules(spec.behavior().scale_down());
@@ -107,7 +114,7 @@ impl Subresource<'_, Status> for HorizontalPodAutoscalerV1Strategy {
     }
 }
 
-fn default_spec(mut spec: HorizontalPodAutoscalerSpecMut<'_>) {
+pub(super) fn default_spec(mut spec: HorizontalPodAutoscalerSpecMut<'_>) {
     spec.min_replicas().set_default(1);
     if spec.view().metrics().is_empty() {
         spec.metrics().push(metrics::cpu_target(metrics::DEFAULT_CPU_PERCENTAGE));
@@ -135,7 +142,7 @@ fn scaling_rules(rules: HPAScalingRulesAt<'_>) {
     } else if window.int() > STABILIZATION_S_MAX {
         window.invalid(format!("must be less than or equal to {STABILIZATION_S_MAX}"));
     }
-    rules.select_policy().one_of(&["Disabled", "Max", "Min"]);
+    rules.select_policy().one_of_if_set(&["Disabled", "Max", "Min"]);
     policies.require("must specify at least one Policy");
     for policy in policies {
         let (type_, value, period) = (policy.type_(), policy.value(), policy.period_seconds());

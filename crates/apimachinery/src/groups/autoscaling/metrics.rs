@@ -21,16 +21,16 @@ pub(super) fn cpu_target(percentage: i64) -> Value {
 }
 
 /// The scaled object, or the object of a metric
-pub(super) fn reference(reference: CrossVersionObjectReferenceAt<'_>) {
+pub(super) fn reference(reference: CrossVersionObjectReferenceAt<'_>, may_be_core: bool) {
     reference.kind().require_format(names::path_segment);
     reference.name().require_format(names::path_segment);
     let version = reference.api_version();
-    match version.text().split('/').count() {
-        1 if version.text() != "v1" => {
-            version.invalid_as(version.text(), "apiVersion must specify API group")
+    match version.text().split_once('/').unwrap_or(("", version.text())) {
+        (_, rest) if rest.contains('/') => {
+            version.invalid(format!("unexpected GroupVersion string: {}", version.text()));
         }
-        1 | 2 => {}
-        _ => version.invalid(format!("unexpected GroupVersion string: {}", version.text())),
+        ("", _) if !may_be_core => version.invalid_as(version.text(), "apiVersion must specify API group"),
+        _ => {}
     }
 }
 
@@ -58,11 +58,13 @@ pub(super) fn validate(metric: MetricSpecAt<'_>) {
         Some(_) => container_resource(metric.container_resource()),
         None => {}
     }
-    let Some((_, expected)) = sources.iter().find(|(name, _)| *name == type_.text()) else {
-        return type_.unsupported_as(type_.text(), METRIC_TYPES);
-    };
-    if !expected.is_set() {
-        expected.required("must populate information for the given metric source");
+    match sources.iter().find(|(name, _)| *name == type_.text()) {
+        Some((_, expected)) if expected.is_set() => {}
+        Some((_, expected)) => expected.required("must populate information for the given metric source"),
+        None => type_.unsupported_as(type_.text(), METRIC_TYPES),
+    }
+    if sources.iter().filter(|(_, source)| source.is_set()).count() == 1 {
+        return;
     }
     for (_, other) in sources.iter().filter(|(name, _)| *name != type_.text()) {
         other.forbid_if_set("must populate the given metric source only");
@@ -70,7 +72,7 @@ pub(super) fn validate(metric: MetricSpecAt<'_>) {
 }
 
 fn object(source: ObjectMetricSourceAt<'_>) {
-    reference(source.described_object());
+    reference(source.described_object(), true);
     identifier(source.metric());
     let target = source.target();
     metric_target(target);

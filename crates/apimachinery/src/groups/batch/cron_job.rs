@@ -2,10 +2,10 @@
 
 use super::job;
 use crate::defaulter::{Defaulter, defaulters};
-use crate::groups::core::pod_template;
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES, SELECTOR};
+use crate::groups::core::{pod, pod_template};
 use crate::printer::{AGE, Column, NAME, Now, boolean, cells, column, integer};
-use crate::strategy::{Options, Status, Strategy, Subresource};
+use crate::strategy::{Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::View;
 use crate::views::batchv1::{CronJob, CronJobAt, CronJobSpecMut};
 use crate::{Value, cron, printer, selector, time};
@@ -26,6 +26,7 @@ impl<'a> Strategy<'a> for CronJobStrategy {
     type Object = CronJob<'a>;
 
     const OPTIONS: Options = Options {
+        update_warnings: UpdateWarnings::Always,
         pod_spec_path: Some(&["spec", "jobTemplate", "spec", "template", "spec"]),
         ..Options::DEFAULT
     };
@@ -63,6 +64,10 @@ impl<'a> Strategy<'a> for CronJobStrategy {
             && let Err(why) = cron::time_zone(zone.text())
         {
             zone.invalid(why.to_string());
+            // Upstream looks the name up as well, and finds only this spelling.
+            if matches!(why, cron::TimeZoneError::Local) && zone.text() != "Local" {
+                zone.invalid(cron::TimeZoneError::Unknown(zone.text().to_owned()).to_string());
+            }
         }
         spec.concurrency_policy().require_one_of(&["Allow", "Forbid", "Replace"]);
         let job_spec = spec.job_template().spec();
@@ -84,7 +89,24 @@ impl<'a> Strategy<'a> for CronJobStrategy {
     fn validate_update(_new: CronJobAt<'_>, _old: CronJob<'_>) {}
 
     fn warnings(job: CronJobAt<'_>) {
-        pod_template::warnings(job.spec().job_template().spec().template());
+        job::spec::warnings(job.spec().job_template().spec());
+    }
+
+    fn create_warnings(job: CronJobAt<'_>) {
+        pod::warnings::of_name(job.metadata(), pod_template::NAME_IS_USED_IN);
+        Self::warnings(job);
+    }
+
+    fn update_warnings(job: CronJobAt<'_>, old: CronJob<'_>) {
+        if job.metadata().generation().differs_from(old.metadata().generation()) {
+            Self::warnings(job);
+        }
+        if job.spec().schedule().text().contains("TZ") {
+            job.warn(
+                "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see \
+                 https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details",
+            );
+        }
     }
 
     fn cells(cron_job: CronJob<'_>, now: Now) -> Vec<Value> {

@@ -4,14 +4,16 @@ mod indexes;
 pub(super) mod spec;
 mod status;
 
+use serde_json::json;
+
 use crate::checks::labels;
 use crate::defaulter::{Defaulter, defaulters};
-use crate::groups::core::pod_template;
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES, SELECTOR};
+use crate::groups::core::{pod, pod_template};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Context, MetadataField, Options, Status, Strategy, Subresource};
-use crate::views::batchv1::{Job, JobAt, JobMut, PodFailurePolicyOnPodConditionsPatternMut};
-use crate::views::corev1::{Container, ContainerMut, PodTemplateSpec, PodTemplateSpecMut};
+use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::views::batchv1::{Job, JobAt, JobMut, JobSpecAt, PodFailurePolicyOnPodConditionsPatternMut};
+use crate::views::corev1::{Container, ContainerMut, PodSpec, PodSpecMut};
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names, selector, time};
 
@@ -28,8 +30,15 @@ pub(crate) struct JobStrategy;
 impl<'a> Strategy<'a> for JobStrategy {
     type Object = Job<'a>;
 
-    const OPTIONS: Options =
-        Options { pod_spec_path: pod_template::POD_SPEC_PATH, orphans_by_default: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        pod_spec_path: pod_template::POD_SPEC_PATH,
+        orphans_by_default: true,
+        orphaning_warning: Some(
+            "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
+             remove them or set propagationPolicy=Orphan to suppress this warning",
+        ),
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Status", "Status of the job."),
@@ -48,6 +57,10 @@ impl<'a> Strategy<'a> for JobStrategy {
             return;
         }
         let (name, uid) = (sent.metadata().name().to_owned(), sent.metadata().uid().to_owned());
+        // Upstream's default makes one map of both, so the job gets the generated labels too.
+        if sent.metadata().field("labels") == Some(pod_template::labels(sent.spec().template()).json()) {
+            job.metadata().set("labels", None);
+        }
         let mut spec = job.spec();
         for (key, value) in
             [("job-name", &name), (JOB_NAME, &name), ("controller-uid", &uid), (CONTROLLER_UID, &uid)]
@@ -60,15 +73,14 @@ impl<'a> Strategy<'a> for JobStrategy {
         labels_from_template(&mut job);
     }
 
-    fn validate(job: JobAt<'_>, _old: Option<Job<'_>>) {
+    fn validate(job: JobAt<'_>, old: Option<Job<'_>>) {
         let (metadata, spec) = (job.metadata(), job.spec());
-        generated_selector(job);
-        spec::validate(spec);
-        let (selector, template) = (spec.selector(), spec.template());
-        if selector.require("") {
-            labels::selector(selector);
+        generated_selector(job, old);
+        spec_and_selector(spec);
+        // Upstream reports these errors of an update twice.
+        if old.is_some() {
+            spec_and_selector(spec);
         }
-        labels::selected_by(template.metadata().labels(), selector.view());
         let completions = spec.completions().int();
         if spec.completion_mode().text() == "Indexed" && completions > 0 {
             let name = metadata.name();
@@ -90,7 +102,12 @@ impl<'a> Strategy<'a> for JobStrategy {
             completions.invalid("can only be modified in tandem with spec.parallelism");
         }
         spec.selector().require_unchanged(before.selector());
-        spec.template().require_unchanged(View::of(&allowed_template(spec.template().view(), old)));
+        if is_suspended_without_pods(old) {
+            let pod = spec.template().spec();
+            pod.require_unchanged(View::of(&allowed_pod_spec(pod.view(), before.template().spec())));
+        } else {
+            spec.template().require_unchanged(before.template());
+        }
         spec.completion_mode().require_unchanged(before.completion_mode());
         spec.pod_failure_policy().require_unchanged(before.pod_failure_policy());
         spec.backoff_limit_per_index().require_unchanged(before.backoff_limit_per_index());
@@ -99,7 +116,12 @@ impl<'a> Strategy<'a> for JobStrategy {
     }
 
     fn warnings(job: JobAt<'_>) {
-        pod_template::warnings(job.spec().template());
+        spec::warnings(job.spec());
+    }
+
+    fn create_warnings(job: JobAt<'_>) {
+        pod::warnings::of_name(job.metadata(), pod_template::NAME_IS_USED_IN);
+        Self::warnings(job);
     }
 
     fn cells(job: Job<'_>, now: Now) -> Vec<Value> {
@@ -168,8 +190,17 @@ fn labels_from_template(job: &mut JobMut<'_>) {
     }
 }
 
+fn spec_and_selector(spec: JobSpecAt<'_>) {
+    spec::validate(spec);
+    if !spec.selector().is_set() {
+        spec.selector().required("");
+    }
+    labels::selector(spec.selector());
+    labels::selected_by(spec.template().metadata().labels(), spec.selector().view());
+}
+
 /// Unless the client specified the selector, it must be the one that `prepare_create` generates.
-fn generated_selector(job: JobAt<'_>) {
+fn generated_selector(job: JobAt<'_>, old: Option<Job<'_>>) {
     let (metadata, spec) = (job.metadata(), job.spec());
     let selector = spec.selector();
     if spec.manual_selector().is_true() || !selector.is_set() {
@@ -177,13 +208,16 @@ fn generated_selector(job: JobAt<'_>) {
     }
     let (uid, name) = (metadata.uid().text(), metadata.name().text());
     let expected = [("controller-uid", uid), ("job-name", name), (CONTROLLER_UID, uid), (JOB_NAME, name)];
+    // Jobs from before Kubernetes 1.27 lack the labels with a prefix.
+    let had = |label| old.is_none_or(|old| old.spec().template().metadata().label(label).is_some());
+    let expected = if had(CONTROLLER_UID) && had(JOB_NAME) { &expected[..] } else { &expected[..2] };
     let labels = spec.template().metadata().labels();
-    for (label, value) in expected {
+    for &(label, value) in expected {
         let given = labels.key(label);
         if !given.is_set() {
             given.required(&format!("must be '{value}'"));
         } else if given.text() != value {
-            given.invalid_as(labels.json().clone(), format!("must be '{value}'"));
+            given.invalid_as(labels::in_order(labels), format!("must be '{value}'"));
         }
     }
     let of = |label: &str| expected.iter().find(|(name, _)| *name == label).map(|(_, value)| *value);
@@ -193,27 +227,24 @@ fn generated_selector(job: JobAt<'_>) {
     }
 }
 
-/// The old template with the allowed changes: a suspended job without pods may change their placement and resources.
-fn allowed_template(new: PodTemplateSpec<'_>, old: Job<'_>) -> Value {
-    let mut allowed = old.spec().template().json().clone();
-    let has_no_pods = old.status().active() == 0
-        && (!old.status().start_time().is_set() || status::has(old, "Suspended", "True"));
-    if old.spec().suspend() != Some(true) || !has_no_pods {
-        return allowed;
+fn is_suspended_without_pods(job: Job<'_>) -> bool {
+    let has_stopped = !job.status().start_time().is_set() || status::has(job, "Suspended", "True");
+    job.spec().suspend() == Some(true) && has_stopped && job.status().active() == 0
+}
+
+/// `old` with what a suspended job may change: the choice of nodes, and the resources of containers.
+fn allowed_pod_spec(new: PodSpec<'_>, old: PodSpec<'_>) -> Value {
+    let mut allowed = old.json().clone();
+    let mut spec = PodSpecMut::of(&mut allowed);
+    if !old.affinity().pod_affinity().is_set() && !old.affinity().pod_anti_affinity().is_set() {
+        spec.affinity().set_json(new.affinity().option().map(|_| json!({})).into());
     }
-    let mut template = PodTemplateSpecMut::of(&mut allowed);
-    for field in [MetadataField::Labels, MetadataField::Annotations].map(MetadataField::name) {
-        template.metadata().set(field, new.metadata().field(field).cloned());
-    }
-    let (mut spec, new) = (template.spec(), new.spec());
-    spec.affinity().copy_from(new.affinity());
+    spec.affinity().node_affinity().copy_from(new.affinity().node_affinity());
     spec.node_selector().copy_from(new.node_selector());
     spec.tolerations().copy_from(new.tolerations());
     spec.scheduling_gates().copy_from(new.scheduling_gates());
     let resize = |(mut container, new): (ContainerMut<'_>, Container<'_>)| {
-        if container.view().name() == new.name() {
-            container.resources().copy_from(new.resources());
-        }
+        container.resources().copy_from(new.resources());
     };
     spec.containers().items().zip(new.containers()).for_each(resize);
     spec.init_containers().items().zip(new.init_containers()).for_each(resize);
@@ -222,8 +253,6 @@ fn allowed_template(new: PodTemplateSpec<'_>, old: Job<'_>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::strategy::erased::AnyStrategy;
     use crate::validate::tests::CONTEXT;

@@ -3,12 +3,13 @@
 //! `/approval` changes the conditions Approved and Denied; `/status` changes the certificate and other conditions.
 //! Not here: the permission to approve or sign for a signer (admission).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
 use super::x509;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
+use crate::status::quote;
 use crate::strategy::{Approval, Context, Options, Status, Strategy, Subresource};
 use crate::views::certificatesv1::{
     CertificateSigningRequest, CertificateSigningRequestAt, CertificateSigningRequestCondition,
@@ -87,14 +88,10 @@ impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
 
     fn validate(request: CertificateSigningRequestAt<'_>, _old: Option<CertificateSigningRequest<'_>>) {
         let spec = request.spec();
-        spec.request().require("");
-        spec.usages().require("");
-        spec.signer_name().require("");
-        if !spec.request().is_empty()
-            && let Err(why) = x509::subject_organizations(request.view())
-        {
+        if let Err(why) = x509::subject_organizations(request.view()) {
             spec.request().invalid(why.to_string());
         }
+        spec.usages().require("");
         let mut seen = BTreeSet::new();
         for usage in spec.usages() {
             usage.one_of_even_empty(USAGES);
@@ -164,7 +161,10 @@ impl Subresource<'_, Status> for CertificateSigningRequestStrategy {
         }
         if !known.is_empty() {
             certificate.forbidden("updates may not modify existing certificate content");
-        } else if let Err(why) = x509::check_certificates(certificate.text()) {
+        }
+        if !certificate.is_empty()
+            && let Err(why) = x509::check_certificates(certificate.text())
+        {
             certificate.invalid_as("<certificate data>", why.to_string());
         }
     }
@@ -216,14 +216,14 @@ fn set_times(
     now_s: i64,
 ) {
     let now = time::format_s(now_s);
+    let dated = old.conditions().iter().filter(|known| known.last_transition_time().is_set());
+    let times: BTreeMap<_, _> = dated
+        .rev()
+        .map(|known| ((known.type_(), known.status()), known.last_transition_time().text()))
+        .collect();
     for mut condition in status.conditions().items() {
         let sent = condition.view();
-        let same = old
-            .conditions()
-            .iter()
-            .find(|known| (known.type_(), known.status()) == (sent.type_(), sent.status()));
-        let since =
-            same.and_then(|known| known.last_transition_time().option()).map_or(&*now, |time| time.text());
+        let since = times.get(&(sent.type_(), sent.status())).map_or(now.clone(), |time| (*time).to_owned());
         condition.last_update_time().set_default(&*now);
         condition.last_transition_time().set_default(since);
     }
@@ -232,7 +232,7 @@ fn set_times(
 /// `example.com/signer-name`
 fn signer_name(name: &Cursor<'_>) {
     match name.text().split_once('/').filter(|(_, path)| !path.contains('/')) {
-        _ if name.is_empty() => {}
+        _ if name.is_empty() => name.required(""),
         _ if name.text() == LEGACY_SIGNER => {
             name.invalid("the legacy signerName is not allowed via this API version")
         }
@@ -241,12 +241,15 @@ fn signer_name(name: &Cursor<'_>) {
         }
         Some((domain, path)) => {
             let check = |part: &str, format: fn(&str) -> Vec<String>| {
-                for label in part.split('.') {
+                if let Some(label) = part.split('.').find(|label| !format(label).is_empty()) {
                     for why in format(label) {
-                        name.invalid_as(part, format!("validating label \"{label}\": {why}"));
+                        name.invalid_as(part, format!("validating label {}: {why}", quote(label)));
                     }
                 }
             };
+            if domain.len() > names::SUBDOMAIN_LENGTH_MAX {
+                name.too_long(names::SUBDOMAIN_LENGTH_MAX);
+            }
             check(domain, names::dns1123_label);
             if !domain.contains('.') {
                 name.invalid_as(domain, "should be a domain with at least two segments separated by dots");

@@ -51,13 +51,41 @@ pub fn subject_common_name(request: CertificateSigningRequest<'_>) -> Result<Str
     })
 }
 
-/// `encoded` must be base64 of PEM that contains only certificates.
-pub(super) fn check_certificates(encoded: &str) -> Result<(), ReadError> {
-    let pem = STANDARD.decode(encoded)?;
-    let mut found = Err(ReadError::NoCertificate);
-    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(&pem) {
-        let (SectionKind::Certificate, der) = section? else { return Err(ReadError::OtherBlock) };
-        X509Certificate::from_der(&der)?;
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CertificatesError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("{}, found {:?}", ReadError::OtherBlock, .0)]
+    OtherBlock(String),
+    #[error("no PEM block headers are permitted")]
+    Headers,
+    #[error("found CERTIFICATE PEM block containing 0 certificates")]
+    EmptyBlock,
+    #[error("x509: malformed certificate")]
+    Malformed,
+}
+
+/// `encoded` must be base64 of PEM that contains only certificates. Text that is no complete block is ignored.
+pub(super) fn check_certificates(encoded: &str) -> Result<(), CertificatesError> {
+    let pem = STANDARD.decode(encoded).map_err(ReadError::from)?;
+    let mut found = Err(ReadError::NoCertificate.into());
+    for block in String::from_utf8_lossy(&pem).split("-----BEGIN ").skip(1) {
+        let Some((label, rest)) = block.split_once("-----") else { continue };
+        let Some((body, _)) = rest.split_once(&format!("-----END {label}-----")) else { continue };
+        let data: String =
+            body.lines().filter(|line| !line.contains(':')).flat_map(str::split_whitespace).collect();
+        let Ok(der) = STANDARD.decode(data) else { continue };
+        if label != "CERTIFICATE" {
+            return Err(CertificatesError::OtherBlock(label.to_owned()));
+        } else if body.contains(':') {
+            return Err(CertificatesError::Headers);
+        } else if der.is_empty() {
+            return Err(CertificatesError::EmptyBlock);
+        }
+        let mut rest = der.as_slice();
+        while !rest.is_empty() {
+            rest = X509Certificate::from_der(rest).map_err(|_| CertificatesError::Malformed)?.0;
+        }
         found = Ok(());
     }
     found

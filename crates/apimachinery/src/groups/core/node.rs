@@ -168,7 +168,7 @@ fn pod_cidrs(ranges: TextsAt<'_>) {
         return;
     }
     let first =
-        |(index, text)| ip::first_of_range(text).map(|address| address.to_canonical()).ok_or((index, text));
+        |(index, text)| ip::range_of(text).map(|range| range.first.to_canonical()).ok_or((index, text));
     match ranges.texts().enumerate().map(first).collect::<Result<Vec<_>, _>>() {
         Ok(found) if ip::one_of_each_family(&found) => return,
         Ok(_) => {}

@@ -11,7 +11,7 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{
     PersistentVolume, PersistentVolumeAt, PersistentVolumeMut, PersistentVolumeSpecAt,
-    PersistentVolumeSpecMut, PersistentVolumeStatusMut, VolumeNodeAffinity, VolumeNodeAffinityMut,
+    PersistentVolumeStatusMut, VolumeNodeAffinity, VolumeNodeAffinityMut,
 };
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names, printer, time};
@@ -26,8 +26,13 @@ const RENAMED_LABELS: [(&str, &str); 5] = [
 ];
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
-    |mut volume: PersistentVolumeMut<'_>| volume.status().set_default(json!({})),
-    |mut spec: PersistentVolumeSpecMut<'_>| {
+    // Not a defaulter of the spec: a VolumeAttachment's inline volume gets no defaults.
+    |mut volume: PersistentVolumeMut<'_>| {
+        volume.status().set_default(json!({}));
+        if !volume.view().spec().is_set() {
+            return;
+        }
+        let mut spec = volume.spec();
         spec.persistent_volume_reclaim_policy().set_default("Retain");
         spec.volume_mode().set_default("Filesystem");
     },

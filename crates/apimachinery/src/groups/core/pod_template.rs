@@ -11,6 +11,8 @@ use crate::{Value, printer};
 
 /// Of a workload with `spec.template`.
 pub(crate) const POD_SPEC_PATH: Option<&[&str]> = Some(&["spec", "template", "spec"]);
+/// For the warning about the name of a workload.
+pub(crate) const NAME_IS_USED_IN: &str = "Pod names and hostnames";
 pub(crate) const CONTAINERS: Column = wide("Containers", "Names of each container in the template.");
 pub(crate) const IMAGES: Column = wide("Images", "Images referenced by each container in the template.");
 pub(crate) const SELECTOR: Column =

@@ -67,7 +67,7 @@ impl<'a> Strategy<'a> for ReplicationControllerStrategy {
     }
 
     fn create_warnings(controller: ReplicationControllerAt<'_>) {
-        pod::warnings::of_name(controller.metadata(), "Pod names and hostnames");
+        pod::warnings::of_name(controller.metadata(), pod_template::NAME_IS_USED_IN);
         pod_template::warnings(controller.spec().template());
     }
 

@@ -74,6 +74,8 @@ impl<'a> Strategy<'a> for EventStrategy {
         event.first_timestamp().require_unchanged(old.first_timestamp());
         event.last_timestamp().require_unchanged(old.last_timestamp());
         event.count().require_unchanged(old.count());
+        // Upstream reports this error twice.
+        event.reason().require_unchanged(old.reason());
         event.type_().require_unchanged(old.type_());
         event.event_time().require_unchanged(old.event_time());
         event.action().require_unchanged(old.action());

@@ -2,13 +2,14 @@
 
 use serde_json::json;
 
+use super::mandatory;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{MetadataField, Status, Strategy, Subresource};
-use crate::views::TextsAt;
 use crate::views::flowcontrolv1::{
     FlowSchema, FlowSchemaAt, FlowSchemaSpecMut, ResourcePolicyRuleAt, SubjectAt,
 };
+use crate::views::{Cursor, TextsAt, View};
 use crate::{Value, checks, names, printer};
 
 const PRECEDENCE_MAX: i64 = 10_000;
@@ -73,7 +74,14 @@ impl<'a> Strategy<'a> for FlowSchemaStrategy {
                 let urls = rule.non_resource_urls();
                 urls.require("nonResourceURLs must contain at least one value");
                 checks::wildcard_alone(urls, "non-resource URLs");
+                if !urls.view().contains("*") {
+                    urls.iter().for_each(|url| url_pattern(&url));
+                }
             }
+        }
+        let name = schema.metadata().name().text();
+        if mandatory::flow_schema_spec(name).is_some_and(|fixed| !spec.view().is_same(&fixed)) {
+            spec.invalid(format!("spec of '{name}' must equal the fixed value"));
         }
     }
 
@@ -134,6 +142,21 @@ fn verbs(verbs: TextsAt<'_>) {
         checks::wildcard_alone(verbs, "verbs");
     } else if !verbs.texts().all(|verb| VERBS.contains(&verb)) {
         verbs.unsupported(VERBS);
+    }
+}
+
+/// A path, perhaps with `/*` at its end.
+fn url_pattern(url: &Cursor<'_>) {
+    let text = url.text();
+    let faults = [
+        (text.is_empty(), "must not be empty"),
+        (!text.starts_with('/'), "must start with slash"),
+        (text.contains(' '), "must not contain white-space"),
+        (text.contains("//"), "must not contain double slash"),
+        (text.strip_suffix("/*").unwrap_or(text).contains('*'), "wildcard can only do suffix matching"),
+    ];
+    if let Some((_, why)) = faults.into_iter().find(|(applies, _)| *applies) {
+        url.invalid(why);
     }
 }
 

@@ -1,19 +1,21 @@
 //! PriorityLevelConfiguration.
 
-use serde_json::json;
-
+use super::mandatory;
 use crate::Value;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{MetadataField, Status, Strategy, Subresource};
 use crate::views::flowcontrolv1::{
-    ExemptPriorityLevelConfigurationMut, LimitResponseAt, LimitResponseMut,
-    LimitedPriorityLevelConfigurationMut, PriorityLevelConfiguration, PriorityLevelConfigurationAt,
-    QueuingConfigurationMut,
+    ExemptPriorityLevelConfigurationMut, LimitResponseAt, LimitedPriorityLevelConfigurationMut,
+    PriorityLevelConfiguration, PriorityLevelConfigurationAt, QueuingConfigurationMut,
 };
-use crate::views::{Cursor, Fill, View, ViewMut};
+use crate::views::{Cursor, View};
 
 const QUEUES_MAX: i64 = 10_000_000;
+/// Of the hash from which the hand of a flow is dealt.
+const HASH_BITS: u8 = 60;
+/// Only `flowcontrol.apiserver.k8s.io/v1beta3` had a use for it.
+const ZERO_SHARES_ANNOTATION: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     |mut exempt: ExemptPriorityLevelConfigurationMut<'_>| {
@@ -24,7 +26,6 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
         limited.lendable_percent().set_default(0);
         limited.nominal_concurrency_shares().set_default(30);
     },
-    default_queuing,
     |mut queuing: QueuingConfigurationMut<'_>| {
         queuing.hand_size().set_default(8);
         queuing.queue_length_limit().set_default(50);
@@ -50,7 +51,11 @@ impl<'a> Strategy<'a> for PriorityLevelConfigurationStrategy {
     fn validate(level: PriorityLevelConfigurationAt<'_>, _old: Option<PriorityLevelConfiguration<'_>>) {
         let spec = level.spec();
         let (type_, limited, exempt) = (spec.type_(), spec.limited(), spec.exempt());
-        if (level.metadata().name().text() == "exempt") != (type_.text() == "Exempt") {
+        let (name, annotations) = (level.metadata().name().text(), level.metadata().annotations());
+        if annotations.key(ZERO_SHARES_ANNOTATION).is_set() {
+            annotations.forbidden(format!("annotation '{ZERO_SHARES_ANNOTATION}' is forbidden"));
+        }
+        if (name == "exempt") != (type_.text() == "Exempt") {
             type_.invalid("must be 'Exempt' if and only if `name` is 'exempt'");
         }
         match type_.text() {
@@ -71,7 +76,16 @@ impl<'a> Strategy<'a> for PriorityLevelConfigurationStrategy {
                     limited.required("must not be empty when type is Limited");
                 }
             }
-            other => type_.unsupported_as(other, &["Exempt", "Limited"]),
+            _ => type_.require_one_of(&["Exempt", "Limited"]),
+        }
+        match mandatory::priority_level_spec(name) {
+            Some(_) if name == "exempt" && (type_.text() != "Exempt" || limited.is_set()) => {
+                spec.invalid("spec of 'exempt' except the 'spec.exempt' field must equal the fixed value");
+            }
+            Some(fixed) if name != "exempt" && !spec.view().is_same(&fixed) => {
+                spec.invalid(format!("spec of '{name}' must equal the fixed value"));
+            }
+            _ => {}
         }
     }
 
@@ -98,12 +112,6 @@ impl Subresource<'_, Status> for PriorityLevelConfigurationStrategy {
 
     fn validate(level: PriorityLevelConfigurationAt<'_>, _old: PriorityLevelConfiguration<'_>) {
         super::condition_types(level.status().conditions().iter().map(|condition| condition.cast()));
-    }
-}
-
-fn default_queuing(mut response: LimitResponseMut<'_>) {
-    if response.view().type_() == "Queue" {
-        response.queuing().set_default(json!({}));
     }
 }
 
@@ -139,8 +147,14 @@ fn limit_response(response: LimitResponseAt<'_>) {
                 hand.invalid_as(hand.int(), "must be positive");
             } else if hand.int() > queues.int() {
                 hand.invalid(format!("should not be greater than queues ({})", queues.int()));
+            } else if (queues.int() as f64).log2() * hand.int() as f64 > f64::from(HASH_BITS) {
+                hand.invalid(format!(
+                    "required entropy bits of deckSize {} and handSize {} should not be greater than {HASH_BITS}",
+                    queues.int(),
+                    hand.int()
+                ));
             }
         }
-        other => type_.unsupported_as(other, &["Queue", "Reject"]),
+        _ => type_.require_one_of(&["Queue", "Reject"]),
     }
 }

@@ -8,6 +8,8 @@ use crate::views::corev1::TypedLocalObjectReferenceAt;
 use crate::views::networkingv1::{HTTPIngressPathAt, Ingress, IngressAt, IngressBackendAt};
 use crate::{Value, names, printer};
 
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+
 pub(crate) struct IngressStrategy;
 
 impl<'a> Strategy<'a> for IngressStrategy {
@@ -50,15 +52,24 @@ impl<'a> Strategy<'a> for IngressStrategy {
             tls.hosts().iter().for_each(|host| host.format_even_empty(host_name));
             tls.secret_name().format(names::dns1123_subdomain);
         }
-        class.format(names::dns1123_subdomain);
-        let annotation = ingress.metadata().annotations().key("kubernetes.io/ingress.class");
+        class.format_if_set(names::dns1123_subdomain);
+        let annotation = ingress.metadata().annotations().key(CLASS_ANNOTATION);
         if old.is_none() && annotation.is_set() && class.is_set() && annotation.text() != class.text() {
             let why = "must match `ingressClassName` when both are specified";
-            annotation.reported_as(&ingress.child("annotations"), "kubernetes.io/ingress.class").invalid(why);
+            annotation.reported_as(&ingress.child("annotations"), CLASS_ANNOTATION).invalid(why);
         }
     }
 
     fn validate_update(_new: IngressAt<'_>, _old: Ingress<'_>) {}
+
+    fn create_warnings(ingress: IngressAt<'_>) {
+        let is_annotated = ingress.metadata().annotations().key(CLASS_ANNOTATION).is_set();
+        if is_annotated && !ingress.spec().ingress_class_name().is_set() {
+            ingress.warn(format!(
+                "annotation {CLASS_ANNOTATION:?} is deprecated, please use 'spec.ingressClassName' instead"
+            ));
+        }
+    }
 
     fn cells(ingress: Ingress<'_>, now: Now) -> Vec<Value> {
         const HOSTS_SHOWN: usize = 3;
@@ -91,6 +102,12 @@ impl Subresource<'_, Status> for IngressStrategy {
             service::load_balancer_hostname(&point.hostname());
         }
     }
+
+    fn part_warnings(ingress: IngressAt<'_>) {
+        for point in ingress.status().load_balancer().ingress() {
+            ip::warn_of_address(&point.ip().reported_at(&point));
+        }
+    }
 }
 
 fn host_name(host: &str) -> Vec<String> {
@@ -100,7 +117,7 @@ fn host_name(host: &str) -> Vec<String> {
 fn http_path(path: HTTPIngressPathAt<'_>) {
     let (type_, pattern) = (path.path_type(), path.path());
     match type_.text() {
-        "" => {
+        _ if !type_.is_set() => {
             type_.required("pathType must be specified");
             return;
         }
@@ -147,7 +164,7 @@ fn backend(backend: IngressBackendAt<'_>) {
 }
 
 pub(super) fn object_reference(reference: TypedLocalObjectReferenceAt<'_>) {
-    reference.api_group().format(names::dns1123_subdomain);
+    reference.api_group().format_if_set(names::dns1123_subdomain);
     reference.kind().require_format(names::path_segment);
     reference.name().require_format(names::path_segment);
 }

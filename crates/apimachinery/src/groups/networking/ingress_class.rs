@@ -36,7 +36,7 @@ impl<'a> Strategy<'a> for IngressClassStrategy {
         }
         ingress::object_reference(parameters.cast());
         let (scope, namespace) = (parameters.scope(), parameters.namespace());
-        scope.require_one_of(&["Cluster", "Namespace"]);
+        scope.one_of_even_empty(&["Cluster", "Namespace"]);
         match scope.text() {
             "Namespace" if namespace.is_set() => namespace.format_even_empty(names::dns1123_label),
             "Namespace" => namespace.required("`parameters.scope` is set to 'Namespace'"),

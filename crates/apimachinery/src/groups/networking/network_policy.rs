@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::checks::{ip, labels};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::Strategy;
+use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::networkingv1::{
     NetworkPolicy, NetworkPolicyAt, NetworkPolicyPeerAt, NetworkPolicyPortAt, NetworkPolicyPortMut,
     NetworkPolicySpecMut,
@@ -23,6 +23,7 @@ pub(crate) struct NetworkPolicyStrategy;
 impl<'a> Strategy<'a> for NetworkPolicyStrategy {
     type Object = NetworkPolicy<'a>;
 
+    const OPTIONS: Options = Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Pod-Selector", "The pods that this policy applies to."), AGE];
 
@@ -36,7 +37,7 @@ impl<'a> Strategy<'a> for NetworkPolicyStrategy {
         }
         let types = spec.policy_types();
         if types.len() > 2 {
-            types.invalid("may not specify more than two policyTypes");
+            return types.invalid("may not specify more than two policyTypes");
         }
         for type_ in types {
             if !matches!(type_.text(), "Ingress" | "Egress") {
@@ -46,6 +47,14 @@ impl<'a> Strategy<'a> for NetworkPolicyStrategy {
     }
 
     fn validate_update(_new: NetworkPolicyAt<'_>, _old: NetworkPolicy<'_>) {}
+
+    fn warnings(policy: NetworkPolicyAt<'_>) {
+        let sources = policy.spec().ingress().iter().flat_map(|rule| rule.from());
+        for peer in sources.chain(policy.spec().egress().iter().flat_map(|rule| rule.to())) {
+            ip::warn_of_range(&peer.ip_block().cidr());
+            peer.ip_block().except().iter().for_each(|range| ip::warn_of_range(&range));
+        }
+    }
 
     fn cells(policy: NetworkPolicy<'_>, now: Now) -> Vec<Value> {
         cells![
@@ -65,7 +74,7 @@ fn default_policy_types(mut spec: NetworkPolicySpecMut<'_>) {
 }
 
 fn port(port: NetworkPolicyPortAt<'_>) {
-    port.protocol().one_of(&["TCP", "UDP", "SCTP"]);
+    port.protocol().one_of_if_set(&["TCP", "UDP", "SCTP"]);
     let (first, end) = (port.port(), port.end_port());
     if first.is_set() {
         checks::port_number_or_name(first);
@@ -87,12 +96,16 @@ fn peer(peer: NetworkPolicyPeerAt<'_>) {
     let block = peer.ip_block();
     labels::selector(peer.pod_selector());
     labels::selector(peer.namespace_selector());
-    if block.is_set() {
-        let range = if block.cidr().require("") { ip::range(&block.cidr()) } else { None };
-        for except in block.except() {
-            let Some((range, hole)) = range.zip(ip::range(&except)) else { continue };
-            if !range.contains(hole.first) || range.bits >= hole.bits {
-                except.invalid("must be a strict subset of `cidr`");
+    if block.is_set() && block.cidr().require("") {
+        ip::range(&block.cidr());
+        // A range in a notation that is refused is still compared.
+        if let Some(range) = ip::range_of(block.cidr().text()) {
+            for except in block.except() {
+                ip::range(&except);
+                let is_outside = |hole: ip::Range| !range.contains(hole.first) || range.bits >= hole.bits;
+                if ip::range_of(except.text()).is_some_and(is_outside) {
+                    except.invalid("must be a strict subset of `cidr`");
+                }
             }
         }
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::checks::labels;
 use crate::groups::core::pod::placement;
+use crate::groups::core::pod::warnings::deprecated_label;
 use crate::groups::core::resources;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::nodev1::{RuntimeClass, RuntimeClassAt};
 use crate::{Value, names};
 
@@ -15,7 +16,12 @@ pub(crate) struct RuntimeClassStrategy;
 impl<'a> Strategy<'a> for RuntimeClassStrategy {
     type Object = RuntimeClass<'a>;
 
-    const OPTIONS: Options = Options { configures_admission: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        has_plain_finalizers: true,
+        update_warnings: UpdateWarnings::Always,
+        configures_admission: true,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Handler", "The configuration of the container runtime that is used."), AGE];
 
@@ -38,6 +44,11 @@ impl<'a> Strategy<'a> for RuntimeClassStrategy {
 
     fn validate_update(class: RuntimeClassAt<'_>, old: RuntimeClass<'_>) {
         class.handler().require_unchanged(old.handler());
+    }
+
+    fn warnings(class: RuntimeClassAt<'_>) {
+        let selector = class.scheduling().node_selector();
+        selector.view().keys().filter_map(deprecated_label).for_each(|why| selector.warn(why));
     }
 
     fn cells(class: RuntimeClass<'_>, now: Now) -> Vec<Value> {

@@ -1,17 +1,25 @@
 //! PodDisruptionBudget.
 
 use crate::checks::{conditions, go, labels, percent};
+use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column, integer};
-use crate::strategy::{Status, Strategy, Subresource};
-use crate::views::View;
-use crate::views::policyv1::{PodDisruptionBudget, PodDisruptionBudgetAt};
-use crate::{Value, printer};
+use crate::strategy::{Options, Status, Strategy, Subresource};
+use crate::views::policyv1::{PodDisruptionBudget, PodDisruptionBudgetAt, PodDisruptionBudgetSpecMut};
+use crate::views::{View, ViewMut};
+use crate::{Value, names, printer};
+
+/// In `policy/v1beta1`, this label told an empty selector from a missing one.
+const MARKER_LABEL: &str = "pdb.kubernetes.io/deprecated-v1beta1-empty-selector-match";
+
+pub(super) const DEFAULTS: &[Defaulter] = defaulters![remove_marker];
 
 pub(crate) struct PodDisruptionBudgetStrategy;
 
 impl<'a> Strategy<'a> for PodDisruptionBudgetStrategy {
     type Object = PodDisruptionBudget<'a>;
 
+    const OPTIONS: Options =
+        Options { name_format: names::path_segment, has_plain_finalizers: true, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Min Available", "The minimum number of pods that must be available."),
@@ -32,7 +40,7 @@ impl<'a> Strategy<'a> for PodDisruptionBudgetStrategy {
             percent::at_most_100(at);
         }
         labels::selector(spec.selector());
-        spec.unhealthy_pod_eviction_policy().one_of(&["AlwaysAllow", "IfHealthyBudget"]);
+        spec.unhealthy_pod_eviction_policy().one_of_if_set(&["AlwaysAllow", "IfHealthyBudget"]);
     }
 
     fn validate_update(_new: PodDisruptionBudgetAt<'_>, _old: PodDisruptionBudget<'_>) {}
@@ -58,5 +66,13 @@ impl Subresource<'_, Status> for PodDisruptionBudgetStrategy {
         status.current_healthy().not_negative();
         status.desired_healthy().not_negative();
         status.expected_pods().not_negative();
+    }
+}
+
+/// It stays only in the selector that matches nothing by it.
+fn remove_marker(mut spec: PodDisruptionBudgetSpecMut<'_>) {
+    let nothing = serde_json::json!({"matchExpressions": [{"key": MARKER_LABEL, "operator": "Exists"}]});
+    if !spec.view().selector().is_same(&nothing) {
+        spec.selector().match_expressions().retain(|requirement| requirement.key() != MARKER_LABEL);
     }
 }

@@ -40,7 +40,12 @@ impl<'a> Strategy<'a> for ClusterRoleStrategy {
         if aggregation.is_set() {
             let selectors = aggregation.cluster_role_selectors();
             selectors.require("at least one clusterRoleSelector required if aggregationRule is non-nil");
-            selectors.iter().for_each(|selector| labels::selector(selector));
+            for selector in selectors {
+                labels::selector(selector);
+                if !labels::is_usable(selector.view()) {
+                    selector.invalid_as(Value::Null, "invalid label selector.");
+                }
+            }
         }
     }
 

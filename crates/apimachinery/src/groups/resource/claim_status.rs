@@ -116,18 +116,36 @@ fn identity(driver: &Cursor<'_>, pool: &Cursor<'_>, device: &Cursor<'_>, share: 
     volume::driver_name(driver);
     parts::pool_name(pool);
     device.format_even_empty(names::dns1123_label);
-    let is_normal = |(index, letter): (usize, u8)| match index {
-        8 | 13 | 18 | 23 => letter == b'-',
-        _ => matches!(letter, b'0'..=b'9' | b'a'..=b'f'),
+    if share.is_set() {
+        uuid(share);
+    }
+}
+
+fn uuid(at: &Cursor<'_>) {
+    let text = at.text().as_bytes();
+    let has_groups = |text: &[u8]| {
+        let fits = |(index, letter): (usize, &u8)| match index {
+            8 | 13 | 18 | 23 => *letter == b'-',
+            _ => letter.is_ascii_hexdigit(),
+        };
+        text.iter().enumerate().all(fits)
     };
-    match share.len() {
-        _ if !share.is_set() => {}
-        36 if share.text().bytes().enumerate().all(is_normal) => {}
-        32 | 36 | 38 | 45 => share.invalid(
+    let refuse = |why: &str| at.invalid(format!("error validating uid: {why}"));
+    let is_uuid = match (text.len(), text) {
+        (32, _) => text.iter().all(u8::is_ascii_hexdigit),
+        (36, inner) | (38, [b'{', inner @ .., b'}']) => has_groups(inner),
+        (38, _) => return refuse("invalid bracketed UUID format"),
+        (45, _) if text[..9].eq_ignore_ascii_case(b"urn:uuid:") => has_groups(&text[9..]),
+        (45, _) => return refuse(&format!("invalid urn prefix: {:?}", String::from_utf8_lossy(&text[..9]))),
+        (length, _) => return refuse(&format!("invalid UUID length: {length}")),
+    };
+    if !is_uuid {
+        refuse("invalid UUID format");
+    } else if text.len() != 36 || text.iter().any(u8::is_ascii_uppercase) {
+        at.invalid(
             "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase \
              hexadecimal characters",
-        ),
-        length => share.invalid(format!("error validating uid: invalid UUID length: {length}")),
+        );
     }
 }
 

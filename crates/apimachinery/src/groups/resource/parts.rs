@@ -116,12 +116,8 @@ pub(super) fn qualified_name(at: &Cursor<'_>, name: &str) {
 /// Conditions that a device must, or must not, report before its pod is bound.
 pub(super) fn binding_conditions<'a>(needed: TextsAt<'a>, failures: TextsAt<'a>) {
     for conditions in [needed, failures] {
-        set(
-            conditions,
-            BINDING_CONDITIONS_MAX,
-            |one| one.text(),
-            |one| one.format_even_empty(names::qualified_name),
-        );
+        list(conditions, BINDING_CONDITIONS_MAX, |one| one.format_even_empty(names::qualified_name));
+        set(conditions, usize::MAX, |one| one.text(), |_| {});
     }
     let known: HashSet<&str> = needed.texts().collect();
     for failure in failures.iter().filter(|failure| known.contains(failure.text())) {

@@ -1,20 +1,21 @@
 //! ResourceSlice: the devices that a driver publishes, and the nodes that can reach them.
 
 use super::parts::{TAINT_EFFECTS, list, set};
-use super::{capacity, parts};
+use super::{attribute, capacity, parts};
+use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod::placement;
-use crate::groups::core::volume;
+use crate::groups::core::{resources, volume};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Context, Options, Strategy};
+use crate::strategy::{Context, Options, Strategy, UpdateWarnings};
 use crate::views::corev1::NodeSelectorAt;
 use crate::views::resourcev1::{
-    Counter, DeviceAt, DeviceAttributeAt, ResourceSlice, ResourceSliceAt, ResourceSliceMut,
+    Counter, DeviceAt, NodeAllocatableResourceMappingMut, ResourceSlice, ResourceSliceAt, ResourceSliceMut,
     ResourceSliceSpecAt,
 };
 use crate::views::{At, Cursor, Fill, MapAt};
 use crate::{Value, names, time};
 
-/// If any device has taints or consumes counters.
+/// If any device has taints, consumes counters, or has a list as an attribute.
 const COMPLEX_DEVICES_MAX: usize = 64;
 const DEVICES_MAX: usize = 128;
 const COUNTER_SETS_MAX: usize = 8;
@@ -22,16 +23,20 @@ const ATTRIBUTES_AND_CAPACITIES_MAX: usize = 32;
 const ATTRIBUTE_VALUES_MAX: usize = 48;
 const TAINTS_MAX: usize = 16;
 const CONSUMED_COUNTER_SETS_MAX: usize = 2;
-const ATTRIBUTE_BYTES_MAX: usize = 64;
 const COUNTERS_MAX: usize = 32;
 const PER_DEVICE: &str = "`perDeviceNodeSelection` is set to true in the ResourceSlice spec";
+
+pub(super) const DEFAULTS: &[Defaulter] = defaulters![|mut mapping: NodeAllocatableResourceMappingMut<
+    '_,
+>| mapping.allocation_multiplier().set_default("1")];
 
 pub(crate) struct ResourceSliceStrategy;
 
 impl<'a> Strategy<'a> for ResourceSliceStrategy {
     type Object = ResourceSlice<'a>;
 
-    const OPTIONS: Options = Options { returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { update_warnings: UpdateWarnings::Always, returns_deleted_object: true, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Node", "The node that the devices belong to."),
@@ -61,8 +66,10 @@ impl<'a> Strategy<'a> for ResourceSliceStrategy {
         if devices.is_set() && counters.is_set() {
             spec.invalid_as("", "only one of `sharedCounters` or `devices` is allowed");
         }
-        let is_complex =
-            devices.iter().any(|one| !one.taints().is_empty() || !one.consumes_counters().is_empty());
+        let is_complex = devices.view().iter().any(|one| {
+            let has_lists = one.attributes().iter().any(|(_, value)| attribute::list_items(value) > 0);
+            has_lists || !one.taints().is_empty() || !one.consumes_counters().is_empty()
+        });
         let per_device = spec.per_device_node_selection().is_true();
         set(
             devices,
@@ -193,9 +200,10 @@ fn is_switched_on(flag: At<'_, Option<bool>>) -> bool {
 fn device(device: DeviceAt<'_>, per_device: bool) {
     device.name().format_even_empty(names::dns1123_label);
     let (attributes, capacities) = (device.attributes(), device.capacity());
+    let values = attributes.view().iter().map(|(_, value)| attribute::list_items(value).max(1)).sum();
     for (count, count_max, what) in [
         (attributes.len() + capacities.len(), ATTRIBUTES_AND_CAPACITIES_MAX, "attributes and capacities"),
-        (attributes.len(), ATTRIBUTE_VALUES_MAX, "attribute values"),
+        (values, ATTRIBUTE_VALUES_MAX, "attribute values"),
     ] {
         if count > count_max {
             device.invalid_as(count, format!("the total number of {what} must not exceed {count_max}"));
@@ -203,10 +211,12 @@ fn device(device: DeviceAt<'_>, per_device: bool) {
     }
     for (name, value) in attributes.entries() {
         parts::qualified_name(&attributes, name);
-        attribute(value);
+        attribute::validate(value.reported_at(&attributes.key(&shortened(name))));
     }
     for (name, value) in capacities.entries() {
         parts::qualified_name(&capacities, name);
+        let key = shortened(name);
+        let value = value.reported_at(&capacities.key(&key));
         capacity::request_policy(value, device.allow_multiple_allocations().is_true());
     }
     list(device.taints(), TAINTS_MAX, |taint| {
@@ -223,36 +233,36 @@ fn device(device: DeviceAt<'_>, per_device: bool) {
     );
     nodes_of_device(device, per_device);
     parts::binding_conditions(device.binding_conditions(), device.binding_failure_conditions());
+    node_resources(device);
 }
 
-fn attribute(attribute: DeviceAttributeAt<'_>) {
-    const ONE: &str = "exactly one value must be specified";
-    attribute.string().max_bytes(ATTRIBUTE_BYTES_MAX);
-    let version = attribute.version();
-    if version.is_set() && !is_semantic_version(version.text()) {
-        version.invalid("must be a string compatible with semver.org spec 2.0.0");
-    }
-    version.max_bytes(ATTRIBUTE_BYTES_MAX);
-    match attribute.len() {
-        0 => attribute.invalid_as("", ONE),
-        1 => {}
-        _ => attribute.invalid(ONE),
+/// A name as upstream shows it in the path of an error.
+fn shortened(name: &str) -> String {
+    const BYTES_MAX: usize = 96;
+    match name.as_bytes() {
+        bytes if bytes.len() > BYTES_MAX => {
+            String::from_utf8_lossy(&[&bytes[..47], b"...", &bytes[bytes.len() - 46..]].concat()).into_owned()
+        }
+        _ => name.to_owned(),
     }
 }
 
-/// `1.2.3-rc.1+build`
-fn is_semantic_version(text: &str) -> bool {
-    let is_digits = |part: &str| part.bytes().all(|letter| letter.is_ascii_digit());
-    let is_word = |part: &str| {
-        !part.is_empty() && part.bytes().all(|letter| letter.is_ascii_alphanumeric() || letter == b'-')
-    };
-    let is_plain = |part: &str| is_word(part) && (!is_digits(part) || part == "0" || !part.starts_with('0'));
-    let (rest, build) = text.split_once('+').unwrap_or((text, "0"));
-    let (core, release) = rest.split_once('-').unwrap_or((rest, "0"));
-    core.split('.').count() == 3
-        && core.split('.').all(|part| is_digits(part) && is_plain(part))
-        && release.split('.').all(is_plain)
-        && build.split('.').all(is_word)
+/// The resources of its node that a device stands for.
+fn node_resources(device: DeviceAt<'_>) {
+    for (resource, mapping) in device.node_allocatable_resource_mappings().entries() {
+        if !resources::is_native(resource) {
+            mapping.invalid_as(resource, "must be a node allocatable resource name");
+        }
+        let (multiplier, key) = (mapping.allocation_multiplier(), mapping.capacity_key());
+        if multiplier.quantity().is_some_and(|amount| amount.is_zero() || amount.is_negative()) {
+            multiplier.invalid("must be positive");
+        }
+        match key.view() {
+            Some("") => key.invalid("capacityKey must not be an empty string"),
+            Some(name) if !device.capacity().view().contains_key(name) => key.not_found(""),
+            _ => {}
+        }
+    }
 }
 
 /// Counters that a slice offers or that a device consumes.

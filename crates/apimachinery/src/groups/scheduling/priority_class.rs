@@ -21,8 +21,15 @@ pub(crate) struct PriorityClassStrategy;
 impl<'a> Strategy<'a> for PriorityClassStrategy {
     type Object = PriorityClass<'a>;
 
-    const OPTIONS: Options =
-        Options { generation: Generation::AlwaysOne, configures_admission: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        deletion_refusal: |name| {
+            let is_system = SYSTEM_CLASSES.iter().any(|(known, _)| *known == name);
+            is_system.then_some("this is a system priority class and cannot be deleted")
+        },
+        generation: Generation::AlwaysOne,
+        configures_admission: true,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         integer("Value", "The priority that pods of this class get."),
@@ -31,7 +38,11 @@ impl<'a> Strategy<'a> for PriorityClassStrategy {
         column("PreemptionPolicy", "Whether pods of this class may preempt others."),
     ];
 
-    fn validate(class: PriorityClassAt<'_>, _old: Option<PriorityClass<'_>>) {
+    fn validate(class: PriorityClassAt<'_>, old: Option<PriorityClass<'_>>) {
+        // What these rules read cannot change, except for `globalDefault`, which upstream lets an update set.
+        if old.is_some() {
+            return;
+        }
         let metadata = class.metadata();
         let (name, value, default) = (metadata.name(), class.value(), class.global_default());
         if name.text().starts_with("system-") {
@@ -56,7 +67,7 @@ impl<'a> Strategy<'a> for PriorityClassStrategy {
                 "maximum allowed value of a user defined priority is {USER_PRIORITY_MAX}"
             ));
         }
-        class.preemption_policy().one_of(&["Never", "PreemptLowerPriority"]);
+        class.preemption_policy().require_one_of(&["PreemptLowerPriority", "Never"]);
     }
 
     fn validate_update(class: PriorityClassAt<'_>, old: PriorityClass<'_>) {

@@ -41,7 +41,7 @@ impl<'a> Strategy<'a> for CSIDriverStrategy {
     fn validate(driver: CSIDriverAt<'_>, _old: Option<CSIDriver<'_>>) {
         let spec = driver.spec();
         let tokens = spec.token_requests();
-        spec.fs_group_policy().one_of(&["File", "None", "ReadWriteOnceWithFSType"]);
+        spec.fs_group_policy().one_of_if_set(&["File", "None", "ReadWriteOnceWithFSType"]);
         let mut seen = BTreeSet::new();
         for token in tokens {
             let audience = token.audience();
@@ -71,6 +71,22 @@ impl<'a> Strategy<'a> for CSIDriverStrategy {
         spec.attach_required()
             .reported_as(&spec, "attachedRequired")
             .require_unchanged(old.spec().attach_required());
+    }
+
+    fn warnings(driver: CSIDriverAt<'_>) {
+        let spec = driver.spec();
+        if !spec.token_requests().is_empty() && !spec.service_account_token_in_secrets().is_set() {
+            driver.warn(
+                "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent \
+                 possible logging of tokens in volume attributes",
+            );
+        }
+    }
+
+    fn update_warnings(driver: CSIDriverAt<'_>, old: CSIDriver<'_>) {
+        if driver.spec().token_requests().differs_from(old.spec().token_requests()) {
+            Self::warnings(driver);
+        }
     }
 
     fn cells(driver: CSIDriver<'_>, now: Now) -> Vec<Value> {

@@ -1,6 +1,6 @@
 //! CSINode.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::groups::core::volume;
 use crate::printer::{AGE, Column, NAME, Now, cells, integer};
@@ -37,6 +37,9 @@ impl<'a> Strategy<'a> for CSINodeStrategy {
             }
             let mut keys = BTreeSet::new();
             for key in driver.topology_keys().texts() {
+                if key.is_empty() {
+                    driver.required("");
+                }
                 if !keys.insert(key) {
                     driver.duplicate_as(key);
                 }
@@ -48,10 +51,10 @@ impl<'a> Strategy<'a> for CSINodeStrategy {
     /// Of a driver, only the number of volumes that it supports on the node may change.
     fn validate_update(node: CSINodeAt<'_>, old: CSINode<'_>) {
         let drivers = node.spec().drivers();
+        let by_name: BTreeMap<_, _> =
+            old.spec().drivers().iter().map(|known| (known.name(), known)).collect();
         for driver in drivers.view() {
-            let Some(known) = old.spec().drivers().iter().find(|known| known.name() == driver.name()) else {
-                continue;
-            };
+            let Some(known) = by_name.get(driver.name()) else { continue };
             if known.node_id() != driver.node_id() || !known.topology_keys().is_same(driver.topology_keys()) {
                 drivers.invalid_as(driver.json().clone(), "field is immutable");
             }

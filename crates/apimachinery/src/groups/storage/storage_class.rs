@@ -1,10 +1,11 @@
 //! StorageClass.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::defaulter::{Defaulter, defaulters};
+use crate::groups::core::pod::warnings::deprecated_label;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::corev1::TopologySelectorTermAt;
 use crate::views::storagev1::{StorageClass, StorageClassAt, StorageClassMut};
 use crate::views::{Cursor, TextMapAt};
@@ -20,8 +21,12 @@ pub(crate) struct StorageClassStrategy;
 impl<'a> Strategy<'a> for StorageClassStrategy {
     type Object = StorageClass<'a>;
 
-    const OPTIONS: Options =
-        Options { configures_admission: true, returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        update_warnings: UpdateWarnings::Always,
+        configures_admission: true,
+        returns_deleted_object: true,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Provisioner", "The type of the provisioner."),
@@ -35,8 +40,9 @@ impl<'a> Strategy<'a> for StorageClassStrategy {
         provisioner(&class.provisioner());
         parameters(class.parameters());
         class.reclaim_policy().one_of(&["Delete", "Retain"]);
-        class.volume_binding_mode().require_one_of(&["Immediate", "WaitForFirstConsumer"]);
-        let mut seen = BTreeSet::new();
+        class.volume_binding_mode().one_of_even_empty(&["Immediate", "WaitForFirstConsumer"]);
+        // Upstream takes an empty term for a repetition.
+        let mut seen = BTreeSet::from([BTreeMap::new()]);
         for term in class.allowed_topologies() {
             if !seen.insert(topology_term(term)) {
                 term.match_label_expressions().duplicate_as("");
@@ -45,16 +51,18 @@ impl<'a> Strategy<'a> for StorageClassStrategy {
     }
 
     fn validate_update(class: StorageClassAt<'_>, old: StorageClass<'_>) {
-        if class.parameters().differs_from(old.parameters()) {
-            class.parameters().forbidden("updates to parameters are forbidden.");
-        }
-        if class.provisioner().differs_from(old.provisioner()) {
-            class.provisioner().forbidden("updates to provisioner are forbidden.");
-        }
-        if class.reclaim_policy().differs_from(old.reclaim_policy()) {
-            class.reclaim_policy().forbidden("updates to reclaimPolicy are forbidden.");
-        }
+        class.parameters().require_unchanged(old.parameters());
+        class.provisioner().require_unchanged(old.provisioner());
+        class.reclaim_policy().require_unchanged(old.reclaim_policy());
         class.volume_binding_mode().require_unchanged(old.volume_binding_mode());
+    }
+
+    fn warnings(class: StorageClassAt<'_>) {
+        for expression in class.allowed_topologies().iter().flat_map(|term| term.match_label_expressions()) {
+            if let Some(why) = deprecated_label(expression.key().text()) {
+                expression.key().warn(why);
+            }
+        }
     }
 
     fn cells(class: StorageClass<'_>, now: Now) -> Vec<Value> {
@@ -85,7 +93,7 @@ pub(super) fn provisioner(name: &Cursor<'_>) {
 pub(super) fn parameters(parameters: TextMapAt<'_>) {
     let members = || parameters.view().iter();
     if parameters.len() > 512 {
-        parameters.too_long(512);
+        return parameters.too_long(512);
     }
     if members().any(|(name, _)| name.is_empty()) {
         parameters.invalid_as("", "field can not be empty.");
@@ -97,23 +105,17 @@ pub(super) fn parameters(parameters: TextMapAt<'_>) {
 }
 
 /// Topology labels to which a storage class restricts its volumes. Returns the values of the term.
-fn topology_term(term: TopologySelectorTermAt<'_>) -> BTreeSet<(String, BTreeSet<String>)> {
-    let mut asked = BTreeSet::new();
-    let mut keys = BTreeSet::new();
+fn topology_term(term: TopologySelectorTermAt<'_>) -> BTreeMap<&str, BTreeSet<&str>> {
+    let mut asked = BTreeMap::new();
     for expression in term.match_label_expressions() {
         let (key, values) = (expression.key(), expression.values());
         let mut seen = BTreeSet::new();
         values.require("");
-        for value in values {
-            if !seen.insert(value.text().to_owned()) {
-                value.duplicate();
-            }
-        }
+        values.iter().filter(|value| !seen.insert(value.text())).for_each(|value| value.duplicate());
         key.format_even_empty(names::qualified_name);
-        if !keys.insert(key.text()) {
+        if asked.insert(key.text(), seen).is_some() {
             key.duplicate();
         }
-        asked.insert((key.text().to_owned(), seen));
     }
     asked
 }

@@ -10,7 +10,7 @@ fn immutable_fields_are_named() {
         "storage.k8s.io/v1/storageclasses",
         json!({"provisioner": "p"}),
         json!({"provisioner": "q"}),
-        "provisioner: Forbidden: updates to provisioner are forbidden.",
+        "provisioner: Invalid value: \"q\": field is immutable",
     );
     assert_eq!(updated(path, old, new), expected, "{path}");
 }

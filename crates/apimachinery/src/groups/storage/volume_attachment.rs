@@ -37,7 +37,7 @@ impl<'a> Strategy<'a> for VolumeAttachmentStrategy {
             (false, true) => persistent_volume::inline_spec(inline),
         }
         spec.node_name().format_even_empty(names::dns1123_subdomain);
-        name.format(names::dns1123_subdomain);
+        name.format_if_set(names::dns1123_subdomain);
     }
 
     fn validate_update(attachment: VolumeAttachmentAt<'_>, old: VolumeAttachment<'_>) {

@@ -37,6 +37,7 @@ fn invalid(kind: &str) -> Option<Value> {
         "CSINode" => json!({"spec": {"drivers": [{}]}}),
         "ClusterRole" | "Role" => json!({"rules": [{}]}),
         "ConfigMap" | "Secret" => json!({"data": {"a b": ""}}),
+        "ControllerRevision" => json!({"revision": -1}),
         "DeviceClass" => json!({"spec": {"selectors": [{}]}}),
         "Endpoints" => json!({"subsets": [{}]}),
         "Lease" => json!({"spec": {"leaseDurationSeconds": -1}}),

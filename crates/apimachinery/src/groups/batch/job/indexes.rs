@@ -16,35 +16,22 @@ pub(super) enum IndexesError {
 
 /// The number of indexes in a text such as `1,3-5,7`.
 pub(super) fn count(text: &str, completions: i64) -> Result<i64, IndexesError> {
-    let index = |text: &str| {
-        let index: i64 = text.parse().map_err(|_| IndexesError::NoNumber(text.to_owned()))?;
-        if index >= completions { Err(IndexesError::TooLarge(text.to_owned())) } else { Ok(index) }
-    };
-    let (mut total, mut last) = (0, -1);
-    for interval in text.split(',').filter(|_| !text.is_empty()) {
-        let limits: Vec<&str> = interval.split('-').collect();
-        let (first, end) = match limits.as_slice() {
-            [only] => (index(only)?, index(only)?),
-            [first, end] => (index(first)?, index(end)?),
-            _ => return Err(IndexesError::TooManyParts(interval.to_owned())),
-        };
-        if last >= first || limits.len() > 1 && first >= end {
-            let (previous, current) = if last >= first { (last, first) } else { (first, end) };
-            return Err(IndexesError::Order { previous, current });
+    let (mut total, mut previous) = (0, -1);
+    for part in text.split(',').filter(|_| !text.is_empty()) {
+        let (first, last) = interval(part, completions)?;
+        if previous >= first {
+            return Err(IndexesError::Order { previous, current: first });
         }
-        total += end - first + 1;
-        last = end;
+        total += last - first + 1;
+        previous = last;
     }
     Ok(total)
 }
 
-/// The lowest index that two ascending lists of intervals share.
+/// The lowest index that two ascending lists of intervals share. Invalid intervals do not count.
 pub(super) fn first_in_both(a: &str, b: &str, completions: i64) -> Option<i64> {
-    let interval = |text: &str| {
-        let (first, last) = text.split_once('-').unwrap_or((text, text));
-        Some((first.parse::<i64>().ok()?, last.parse::<i64>().ok()?)).filter(|(_, last)| *last < completions)
-    };
-    let (mut a, mut b) = (a.split(',').filter_map(interval), b.split(',').filter_map(interval));
+    let [mut a, mut b] =
+        [a, b].map(|text| text.split(',').filter_map(move |part| interval(part, completions).ok()));
     let (mut left, mut right) = (a.next()?, b.next()?);
     loop {
         if left.1 < right.0 {
@@ -54,5 +41,21 @@ pub(super) fn first_in_both(a: &str, b: &str, completions: i64) -> Option<i64> {
         } else {
             return Some(left.0.max(right.0));
         }
+    }
+}
+
+/// The first and the last index of `3-5` or `7`.
+fn interval(text: &str, completions: i64) -> Result<(i64, i64), IndexesError> {
+    let index = |text: &str| {
+        let index: i64 = text.parse().map_err(|_| IndexesError::NoNumber(text.to_owned()))?;
+        if index >= completions { Err(IndexesError::TooLarge(text.to_owned())) } else { Ok(index) }
+    };
+    match text.split_once('-') {
+        None => index(text).map(|only| (only, only)),
+        Some((_, last)) if last.contains('-') => Err(IndexesError::TooManyParts(text.to_owned())),
+        Some((first, last)) => match (index(first)?, index(last)?) {
+            (previous, current) if previous >= current => Err(IndexesError::Order { previous, current }),
+            limits => Ok(limits),
+        },
     }
 }

@@ -8,10 +8,22 @@ use crate::views::Cursor;
 use crate::views::batchv1::{JobSpecAt, PodFailurePolicyOnExitCodesRequirementAt, SuccessPolicyAt};
 use crate::{checks, names};
 
-/// Fields of a job's specification, in a job and in the template of a cron job.
+/// Beyond these numbers of pods, the lists of indexes in the status may get too long.
+const MANY: i64 = 100_000;
+const MANY_AT_ONCE: i64 = 10_000;
+
+pub(crate) fn warnings(spec: JobSpecAt<'_>) {
+    let is_large = spec.completions().int() > MANY && spec.parallelism().int() > MANY_AT_ONCE;
+    if is_large && spec.completion_mode().text() == "Indexed" {
+        spec.warn(
+            "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
+             Kubernetes might not be able to track completedIndexes when a big number of indexes fail",
+        );
+    }
+    pod_template::warnings(spec.template());
+}
+
 pub(crate) fn validate(spec: JobSpecAt<'_>) {
-    const MANY: i64 = 100_000;
-    const MANY_AT_ONCE: i64 = 10_000;
     spec.parallelism().not_negative();
     spec.completions().not_negative();
     spec.active_deadline_seconds().not_negative();
@@ -30,7 +42,7 @@ pub(crate) fn validate(spec: JobSpecAt<'_>) {
         manager.max_bytes(63);
     }
     let mode = spec.completion_mode();
-    mode.one_of(&["NonIndexed", "Indexed"]);
+    mode.one_of_if_set(&["NonIndexed", "Indexed"]);
     let indexed = mode.text() == "Indexed";
     if indexed {
         if !completions.is_set() {
@@ -54,7 +66,7 @@ pub(crate) fn validate(spec: JobSpecAt<'_>) {
             at_most(&parallelism, MANY_AT_ONCE, &why);
             at_most(&failed, MANY_AT_ONCE, &why);
         }
-    } else {
+    } else if matches!(mode.view(), None | Some("NonIndexed")) {
         for at in [&per_index, &failed] {
             if at.is_set() {
                 at.invalid("requires indexed completion mode");
@@ -71,7 +83,7 @@ pub(crate) fn validate(spec: JobSpecAt<'_>) {
     let with_failure_policy = spec.pod_failure_policy().is_set();
     let replacement: &[&str] =
         if with_failure_policy { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
-    spec.pod_replacement_policy().one_of(replacement);
+    spec.pod_replacement_policy().one_of_if_set(replacement);
     let template = spec.template();
     pod_template::validate(template);
     let pod = template.spec();

@@ -178,7 +178,7 @@ fn deprecated_key(key: At<'_, &str>) {
     }
 }
 
-fn deprecated_label(name: &str) -> Option<&'static str> {
+pub(crate) fn deprecated_label(name: &str) -> Option<&'static str> {
     OLD_LABELS.iter().find(|(old, _)| *old == name).map(|(_, why)| *why)
 }
 
