@@ -234,7 +234,8 @@ fn flags(lines: &mut String, property: &Value, required: bool, presence: Presenc
     }
     for strategy in property["x-kubernetes-patch-strategy"].as_str().unwrap_or_default().split(',') {
         match strategy {
-            "" | "replace" => {} // replacing is what happens without a strategy
+            "" => {}
+            "replace" => lines.push_str(" replace"),
             "merge" => lines.push_str(" patch"),
             "retainKeys" => lines.push_str(" retain"),
             other => bail!("unknown patch strategy {other}"),

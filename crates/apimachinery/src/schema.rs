@@ -34,6 +34,8 @@ pub struct Type {
     pub atomic: bool,
     /// Fields whose parts have owners of their own, although their type is atomic
     pub granular: Vec<&'static str>,
+    /// Fields whose struct a strategic merge patch replaces as a whole
+    pub replaced: Vec<&'static str>,
     message: Message,
     /// Fields that Go writes in every object: structs and numbers that are no pointers. Indexes into `fields`.
     always: Vec<usize>,

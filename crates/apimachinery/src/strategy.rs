@@ -180,6 +180,9 @@ pub struct Options {
     pub(crate) name_format: fn(&str) -> Vec<String>,
     /// By the name of the object
     pub(crate) deletion_refusal: fn(&str) -> Option<&'static str>,
+    pub(crate) prefix_check: PrefixCheck,
+    /// The refusal of a field selector, if the row names fields that can be selected
+    pub unknown_selector: fn(&str) -> String,
     /// Counts only if the row has `generation`
     pub(crate) generation: Generation,
     pub(crate) update_warnings: UpdateWarnings,
@@ -225,6 +228,8 @@ impl Options {
     pub(crate) const DEFAULT: Options = Options {
         name_format: names::dns1123_subdomain,
         deletion_refusal: |_| None,
+        prefix_check: PrefixCheck::Always,
+        unknown_selector: |field| format!("field label not supported: {field}"),
         generation: Generation::Spec,
         update_warnings: UpdateWarnings::OnNewGeneration,
         conversion: None,
@@ -247,6 +252,14 @@ impl Options {
         field_annotation: None,
         deprecation_warning: None,
     };
+}
+
+/// When `metadata.generateName` must have the format of the kind's names. It always must fit into a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PrefixCheck {
+    Always,
+    OnCreate,
+    Never,
 }
 
 /// What `metadata.generation` counts.

@@ -25,6 +25,11 @@ pub fn columns(resource: &Resource) -> Cow<'_, [Column<'_>]> {
     resource.rules().columns()
 }
 
+/// Says that the row's object has ended, if it has.
+pub fn row_condition(resource: &Resource, object: &Value) -> Option<Value> {
+    resource.rules().row_condition(object)
+}
+
 /// One cell per column. `now_s` is the current time, for ages.
 pub fn cells(resource: &Resource, object: &Value, now_s: i64) -> Vec<Value> {
     match resource.options().conversion {
@@ -69,7 +74,7 @@ fn definition(column: &Column<'_>) -> Value {
 fn row(resource: &Resource, version: &str, object: &Value, include: IncludeObject, now_s: i64) -> Value {
     let mut row = Map::new();
     row.insert("cells".to_owned(), Value::Array(cells(resource, object, now_s)));
-    if let Some(condition) = resource.rules().row_condition(object) {
+    if let Some(condition) = row_condition(resource, object) {
         row.insert("conditions".to_owned(), json!([condition]));
     }
     let object = match include {

@@ -11,16 +11,19 @@ pub use crate::checks::metadata::{common_metadata, field_manager};
 pub use crate::groups::resource::DeviceId;
 use crate::kinds::Resource;
 use crate::status::{FieldError, WHOLE_OBJECT};
-use crate::strategy::{Part, UpdateWarnings};
+use crate::strategy::{Options, Part, PrefixCheck, UpdateWarnings};
 use crate::views::metav1::{ObjectMeta, PartialObjectMetadata};
 use crate::views::{At, Cursor, View, collect_errors};
-use crate::{Value, defaults, groups, json, meta};
+use crate::{Value, defaults, groups, json, meta, names};
 
 /// Validates an object that is to be created. `resource` is what the request named, `value` the stored form.
 pub fn create(resource: &Resource, value: &Value) -> Vec<FieldError> {
     collect_errors(value, |new| {
         if !resource.strategy.review {
-            metadata::create(metadata_of(new), resource.options().name_format, resource.namespaced);
+            let Options { name_format, prefix_check, .. } = *resource.options();
+            let is_checked = prefix_check != PrefixCheck::Never;
+            metadata::prefix(metadata_of(new), if is_checked { name_format } else { names::path_segment });
+            metadata::create(metadata_of(new), name_format, resource.namespaced);
             finalizers(resource, new);
         }
         resource.rules().validate(new, None);
@@ -30,6 +33,10 @@ pub fn create(resource: &Resource, value: &Value) -> Vec<FieldError> {
 /// Validates an object that is to replace `old`.
 pub fn update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
     let (rules, mut errors) = (resource.rules(), metadata_update(resource, new, old));
+    let Options { name_format, prefix_check, .. } = *resource.options();
+    if prefix_check == PrefixCheck::Always && meta::of(new).generate_name() != meta::of(old).generate_name() {
+        errors.extend(collect_errors(new, |at| metadata::prefix(metadata_of(at), name_format)));
+    }
     if resource.custom.is_some() || !has_same_content(new, old) {
         errors.extend(ratcheted(resource, new, old, &|at| rules.validate(at, Some(old))));
         errors.extend(forbidden_changes(resource, new, old, &|at, old| rules.validate_update(at, old)));

@@ -174,10 +174,12 @@ impl<'a> Schemas<'a> {
         if let Some(key) = field.merge_key {
             schema["x-kubernetes-patch-merge-key"] = json!(key);
         }
+        let parent = Schema::builtin().type_(type_name);
         let strategy = match (field.patch_merge, field.patch_retain_keys) {
             (true, true) => "merge,retainKeys",
             (true, false) => "merge",
             (false, true) => "retainKeys",
+            _ if parent.is_some_and(|parent| parent.replaced.contains(&field.name)) => "replace",
             (false, false) => "",
         };
         if !strategy.is_empty() {
@@ -185,10 +187,7 @@ impl<'a> Schemas<'a> {
         }
         if field.atomic {
             schema["x-kubernetes-map-type"] = json!("atomic");
-        } else if Schema::builtin()
-            .type_(type_name)
-            .is_some_and(|parent| parent.granular.contains(&field.name))
-        {
+        } else if parent.is_some_and(|parent| parent.granular.contains(&field.name)) {
             schema["x-kubernetes-map-type"] = json!("granular");
         }
         schema

@@ -37,7 +37,7 @@ impl Selection {
                     true => format!(
                         "\"{field}\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
                     ),
-                    false => format!("field label not supported: {field}"),
+                    false => (resource.options().unknown_selector)(field),
                 };
                 return Err(Status::bad_request(why));
             }

@@ -39,12 +39,6 @@ fn printable(name: &str) -> Vec<String> {
 
 pub(crate) fn create(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>, namespaced: bool) {
     let (name, prefix, namespace) = (metadata.name(), metadata.generate_name(), metadata.namespace());
-
-    // The generated characters follow a dash at the end, so ignore it.
-    if !prefix.is_empty() {
-        let masked = prefix.text().strip_suffix('-').map(|start| format!("{start}a"));
-        format(masked.as_deref().unwrap_or(prefix.text())).into_iter().for_each(|why| prefix.invalid(why));
-    }
     if name.is_empty() && prefix.is_empty() {
         name.required("name or generateName is required");
     }
@@ -57,6 +51,15 @@ pub(crate) fn create(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>
         namespace.format(names::dns1123_label);
     }
     common(metadata);
+}
+
+pub(crate) fn prefix(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>) {
+    let prefix = metadata.generate_name();
+    // The generated characters follow a dash at the end, so ignore it.
+    if !prefix.is_empty() {
+        let masked = prefix.text().strip_suffix('-').map(|start| format!("{start}a"));
+        format(masked.as_deref().unwrap_or(prefix.text())).into_iter().for_each(|why| prefix.invalid(why));
+    }
 }
 
 pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {
@@ -80,7 +83,7 @@ pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {
     if generation.int() < old.generation() {
         generation.invalid_as(generation.int(), "must not be decremented");
     }
-    metadata.generate_name().format(|prefix| names::path_segment(&format!("{prefix}a")));
+    prefix(metadata, names::path_segment);
     metadata.name().require_unchanged(old.name());
     metadata.namespace().require_unchanged(old.namespace());
     metadata.uid().require_unchanged(old.uid());
@@ -90,7 +93,7 @@ pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {
     common(metadata);
 }
 
-fn common(metadata: ObjectMetaAt<'_>) {
+pub(crate) fn common(metadata: ObjectMetaAt<'_>) {
     metadata.generation().not_negative();
     labels::labels(metadata.labels());
     labels::annotations(metadata.annotations());

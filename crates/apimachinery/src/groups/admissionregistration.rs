@@ -4,6 +4,7 @@ mod field_ref;
 mod matching;
 mod mutating_policy;
 mod policy_parts;
+mod printing;
 mod validating_policy;
 mod webhook;
 

@@ -351,10 +351,20 @@ fn canonical_time(kind: &Kind, value: &mut Value) -> Result<(), TypeError> {
     } else {
         "2006-01-02T15:04:05Z07:00"
     };
-    let Some(canonical) = canonical else {
-        let why = format!("parsing time {text:?} as {layout:?}: cannot parse {text:?} as \"2006\"");
-        return Err(TypeError::Malformed(why));
+    let refuse = |rest: &str, wanted: &str| {
+        TypeError::Malformed(format!(
+            "parsing time {text:?} as {layout:?}: cannot parse {rest:?} as {wanted:?}"
+        ))
     };
+    let canonical = canonical.ok_or_else(|| refuse(text, "2006"))?;
+    if matches!(kind, Kind::MicroTime) {
+        let fraction = text.get("2006-01-02T15:04:05".len()..).unwrap_or_default();
+        match fraction.bytes().skip(1).take_while(u8::is_ascii_digit).count() {
+            ..6 => return Err(refuse(fraction, ".000000")),
+            6 => {}
+            _ => return Err(refuse(&fraction[".000000".len()..], "Z07:00")),
+        }
+    }
     if text != canonical {
         *value = Value::String(canonical);
     }

@@ -99,7 +99,7 @@ impl ApplyError {
 }
 
 /// The object after applying `config`. `live` is null or empty when the object does not exist. The result is equal to
-/// `live` when nothing changes.
+/// `live` when nothing changes. A null in `config` is a value with an owner; pruning the result decides what it becomes.
 pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Result<Value, ApplyError> {
     apply_across(write, Versions::default(), live, config, force)
 }
@@ -328,7 +328,8 @@ impl<'a> Write<'a> {
                     None => own.into(),
                 },
                 api_version: self.api_version.to_owned(),
-                time: Some(time::format_s(self.now_s)),
+                // Upstream loses the time on the way from the Scale to its workload.
+                time: (self.subresource != "scale").then(|| time::format_s(self.now_s)),
             })
         };
         managers.entries.extend(owned.map(|owned| (manager, owned)));
@@ -375,15 +376,12 @@ impl<'a> Write<'a> {
         let last_time = last.as_ref().and_then(|last| last.time.clone());
         let owned = Owned { fields: own.into(), api_version: self.api_version.to_owned(), time: last_time };
         managers.entries.insert(manager.clone(), owned);
-        let mut object = match last.filter(|last| !last.fields.set().is_empty()) {
+        let object = match last.filter(|last| !last.fields.set().is_empty()) {
             Some(last) => {
                 pruning::pruned(*self, versions, merged, &managers, &last).map_err(Refusal::Conversion)?
             }
             None => merged,
         };
-        if has_null(config) {
-            drop_nulls(&mut object);
-        }
 
         let comparison = self.compare(live, &object).without(&self.ignored_set());
         let changed = comparison.changed();
@@ -418,27 +416,6 @@ impl<'a> Write<'a> {
         let comparison = self.compare(&applied, live);
         let fields = field_set(self.view(), self.shape(), &applied);
         fields.difference(&comparison.modified).difference(&comparison.added).difference(&comparison.removed)
-    }
-}
-
-/// A null in a configuration means "not set"; it is owned but not stored.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
-}
-
-fn has_null(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Object(fields) => fields.values().any(has_null),
-        Value::Array(items) => items.iter().any(has_null),
-        _ => false,
     }
 }
 

@@ -111,6 +111,9 @@ impl<'s> Merge<'s> {
                 continue;
             }
             let merged = match (live.get_mut(&key), value) {
+                (Some(Value::Object(_)), new @ Value::Object(_)) if matches!(shape, Shape::Struct(parent) if parent.replaced.contains(&key.as_str())) => {
+                    Some(new)
+                }
                 (Some(Value::Object(old)), Value::Object(new)) => {
                     self.map(old, new, self.facts(shape, &key).shape)?;
                     continue;

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::checks::metadata::common_metadata;
+use crate::checks::metadata;
 use crate::kinds::Resource;
 use crate::status::FieldError;
 use crate::structural::object::{ScalePaths, at};
 use crate::views::autoscalingv1::{Scale, ScaleMut};
 use crate::views::{View, ViewMut, collect_errors};
-use crate::{Value, meta};
+use crate::{Value, meta, names};
 
 /// The Scale of a workload.
 pub fn of(resource: &Resource, workload: &Value) -> Value {
@@ -48,9 +48,15 @@ pub fn replicas_path(resource: &Resource) -> Vec<String> {
 
 /// The workload with the replicas of a Scale, and with its resource version as a precondition.
 pub fn apply(resource: &Resource, workload: &Value, scale: &Value) -> Result<Value, Vec<FieldError>> {
-    let metadata = scale["metadata"].as_object().filter(|_| resource.custom.is_none());
-    let mut errors = metadata.map(common_metadata).unwrap_or_default();
-    errors.extend(collect_errors(scale, |scale| scale.typed::<Scale<'_>>().spec().replicas().not_negative()));
+    let errors = collect_errors(scale, |scale| {
+        let scale = scale.typed::<Scale<'_>>();
+        if resource.custom.is_none() {
+            metadata::prefix(scale.metadata(), names::dns1123_subdomain);
+            metadata::common(scale.metadata());
+            metadata::known_finalizers(scale.metadata());
+        }
+        scale.spec().replicas().not_negative();
+    });
     if !errors.is_empty() {
         return Err(errors);
     }

@@ -36,8 +36,11 @@ pub(super) fn parse(
     let name = head.next()?;
     let atomic = head.next() == Some("atomic");
     let rows = rows.chain(added.lines().skip(1));
-    let granular = rows.clone().filter(|row| row.ends_with(" granular"));
-    let granular = granular.filter_map(|row| row.split_whitespace().next()).collect();
+    let marked = |word: &str| {
+        let rows = rows.clone().filter(|row| row.split(' ').skip(3).any(|each| each == word));
+        rows.filter_map(|row| row.split_whitespace().next()).collect()
+    };
+    let (granular, replaced) = (marked("granular"), marked("replace"));
     let mut fields = rows.map(|row| field(row, name, &resolve)).collect::<Option<Vec<Field>>>()?;
     fields.sort_by(|a, b| a.name.cmp(b.name));
     let mut message = Message::default();
@@ -47,7 +50,7 @@ pub(super) fn parse(
     let always =
         fields.iter().enumerate().filter(|(_, field)| field.is_always_written()).map(|(index, _)| index);
     let always = always.collect();
-    Some(Type { name, fields, atomic, granular, message, always })
+    Some(Type { name, fields, atomic, granular, replaced, message, always })
 }
 
 fn place(message: &mut Message, inside: &[u32], tag: u32, index: usize) -> Option<()> {
@@ -97,7 +100,7 @@ fn field(row: &'static str, owner: &str, resolve: &impl Fn(&str) -> Option<&'sta
                 "patch" => field.patch_merge = true,
                 "retain" => field.patch_retain_keys = true,
                 "atomic" => field.atomic = true,
-                "granular" => {}
+                "granular" | "replace" => {}
                 _ => return None,
             },
             Some(("list", "atomic")) => field.list_type = Some(ListType::Atomic),

@@ -86,7 +86,7 @@ fn the_generated_table_is_the_one_that_was_reviewed() {
     let hash = text
         .bytes()
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    assert_eq!(format!("{hash:016x}"), "68bc5e41facb4795");
+    assert_eq!(format!("{hash:016x}"), "27cf77d25f2d03b1");
 }
 
 #[test]

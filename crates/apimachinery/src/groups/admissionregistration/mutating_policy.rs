@@ -1,9 +1,12 @@
 //! MutatingAdmissionPolicy and its binding.
 
+use super::printing;
 use super::{FAILURE_POLICIES, REINVOCATION_POLICIES};
 use super::{matching, policy_parts};
+use crate::Value;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::names;
+use crate::printer::{AGE, Column, NAME, Now, cells, integer};
 use crate::strategy::{Options, Strategy};
 use crate::views::admissionregistrationv1::{
     MatchResourcesAt, MutatingAdmissionPolicy, MutatingAdmissionPolicyAt, MutatingAdmissionPolicyBinding,
@@ -22,6 +25,8 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyStrategy {
     type Object = MutatingAdmissionPolicy<'a>;
 
     const OPTIONS: Options = super::OPTIONS;
+    const COLUMNS: &'static [Column<'static>] =
+        &[NAME, integer("Mutations", "The number of mutations of the policy."), printing::PARAM_KIND, AGE];
 
     fn validate(policy: MutatingAdmissionPolicyAt<'_>, _old: Option<MutatingAdmissionPolicy<'_>>) {
         let spec = policy.spec();
@@ -42,6 +47,16 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyStrategy {
     fn warnings(new: MutatingAdmissionPolicyAt<'_>) {
         super::name_warning(new.metadata());
     }
+
+    fn cells(policy: MutatingAdmissionPolicy<'_>, now: Now) -> Vec<Value> {
+        let spec = policy.spec();
+        cells![
+            policy.metadata().name(),
+            spec.mutations().len(),
+            printing::param_kind(spec.param_kind()),
+            now.age(policy)
+        ]
+    }
 }
 
 pub(crate) struct MutatingAdmissionPolicyBindingStrategy;
@@ -50,6 +65,7 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyBindingStrategy {
     type Object = MutatingAdmissionPolicyBinding<'a>;
 
     const OPTIONS: Options = super::OPTIONS;
+    const COLUMNS: &'static [Column<'static>] = printing::BINDING_COLUMNS;
 
     fn validate(
         binding: MutatingAdmissionPolicyBindingAt<'_>,
@@ -68,6 +84,16 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyBindingStrategy {
 
     fn warnings(new: MutatingAdmissionPolicyBindingAt<'_>) {
         super::name_warning(new.metadata());
+    }
+
+    fn cells(binding: MutatingAdmissionPolicyBinding<'_>, now: Now) -> Vec<Value> {
+        let spec = binding.spec();
+        cells![
+            binding.metadata().name(),
+            spec.policy_name(),
+            printing::param_ref(spec.param_ref()),
+            now.age(binding)
+        ]
     }
 }
 

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::FAILURE_POLICIES;
+use super::printing;
 use super::{field_ref, matching, policy_parts};
+use crate::Value;
 use crate::checks::conditions;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::names;
+use crate::printer::{AGE, Column, NAME, Now, cells, integer};
 use crate::strategy::{MetadataField, Options, Status, Strategy, Subresource};
 use crate::views::Cursor;
 use crate::views::admissionregistrationv1::{
@@ -27,6 +30,12 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
     type Object = ValidatingAdmissionPolicy<'a>;
 
     const OPTIONS: Options = super::OPTIONS;
+    const COLUMNS: &'static [Column<'static>] = &[
+        NAME,
+        integer("Validations", "The number of validations of the policy."),
+        printing::PARAM_KIND,
+        AGE,
+    ];
 
     fn validate(policy: ValidatingAdmissionPolicyAt<'_>, _old: Option<ValidatingAdmissionPolicy<'_>>) {
         let spec = policy.spec();
@@ -62,6 +71,16 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
     fn warnings(new: ValidatingAdmissionPolicyAt<'_>) {
         super::name_warning(new.metadata());
     }
+
+    fn cells(policy: ValidatingAdmissionPolicy<'_>, now: Now) -> Vec<Value> {
+        let spec = policy.spec();
+        cells![
+            policy.metadata().name(),
+            spec.validations().len(),
+            printing::param_kind(spec.param_kind()),
+            now.age(policy)
+        ]
+    }
 }
 
 impl Subresource<'_, Status> for ValidatingAdmissionPolicyStrategy {
@@ -83,6 +102,7 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyBindingStrategy {
     type Object = ValidatingAdmissionPolicyBinding<'a>;
 
     const OPTIONS: Options = super::OPTIONS;
+    const COLUMNS: &'static [Column<'static>] = printing::BINDING_COLUMNS;
 
     fn validate(
         binding: ValidatingAdmissionPolicyBindingAt<'_>,
@@ -119,6 +139,16 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyBindingStrategy {
 
     fn warnings(new: ValidatingAdmissionPolicyBindingAt<'_>) {
         super::name_warning(new.metadata());
+    }
+
+    fn cells(binding: ValidatingAdmissionPolicyBinding<'_>, now: Now) -> Vec<Value> {
+        let spec = binding.spec();
+        cells![
+            binding.metadata().name(),
+            spec.policy_name(),
+            printing::param_ref(spec.param_ref()),
+            now.age(binding)
+        ]
     }
 }
 

@@ -34,6 +34,7 @@ impl<'a> Strategy<'a> for CustomResourceDefinitionStrategy {
     const OPTIONS: Options = Options {
         deletion_sets_only_timestamp: true,
         deletion_finalizer: Some(CLEANUP_FINALIZER),
+        has_plain_finalizers: true,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = NAME_AND_CREATED_AT;

@@ -8,7 +8,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template;
 use crate::groups::core::pod_template::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
 use crate::printer::{AGE, Column, NAME, Now, cells, column, integer};
-use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::strategy::{Context, Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::appsv1::{
     DaemonSet, DaemonSetAt, DaemonSetMut, DaemonSetSpecMut, DaemonSetUpdateStrategyMut,
     RollingUpdateDaemonSetMut,
@@ -45,6 +45,7 @@ impl<'a> Strategy<'a> for DaemonSetStrategy {
     const OPTIONS: Options = Options {
         pod_spec_path: pod_template::POD_SPEC_PATH,
         field_annotation: Some(TEMPLATE_GENERATION),
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

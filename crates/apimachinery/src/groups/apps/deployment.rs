@@ -9,7 +9,9 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES, SELECTOR};
 use crate::groups::core::{pod, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Generation, MetadataField, Options, Scalable, Status, Strategy, Subresource};
+use crate::strategy::{
+    Generation, MetadataField, Options, PrefixCheck, Scalable, Status, Strategy, Subresource,
+};
 use crate::views::appsv1::{
     Deployment, DeploymentAt, DeploymentMut, DeploymentSpecMut, DeploymentStrategyMut,
 };
@@ -38,6 +40,7 @@ impl<'a> Strategy<'a> for DeploymentStrategy {
     const OPTIONS: Options = Options {
         generation: Generation::SpecAndAnnotations,
         pod_spec_path: pod_template::POD_SPEC_PATH,
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

@@ -6,7 +6,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, CURRENT, DESIRED, IMAGES, READY, SELECTOR};
 use crate::groups::core::{pod, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells};
-use crate::strategy::{Options, Scalable, Status, Strategy, Subresource};
+use crate::strategy::{Options, PrefixCheck, Scalable, Status, Strategy, Subresource};
 use crate::views::appsv1::{ReplicaSet, ReplicaSetAt, ReplicaSetSpecMut};
 
 pub(super) const DEFAULTS: &[Defaulter] =
@@ -17,7 +17,11 @@ pub(crate) struct ReplicaSetStrategy;
 impl<'a> Strategy<'a> for ReplicaSetStrategy {
     type Object = ReplicaSet<'a>;
 
-    const OPTIONS: Options = Options { pod_spec_path: pod_template::POD_SPEC_PATH, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        pod_spec_path: pod_template::POD_SPEC_PATH,
+        prefix_check: PrefixCheck::OnCreate,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, DESIRED, CURRENT, READY, AGE, CONTAINERS, IMAGES, SELECTOR];
 

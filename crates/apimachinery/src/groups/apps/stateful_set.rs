@@ -10,7 +10,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES};
 use crate::groups::core::{persistent_volume_claim, pod_template, replication_controller};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Scalable, Status, Strategy, Subresource, UpdateWarnings};
+use crate::strategy::{Options, PrefixCheck, Scalable, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::appsv1::{
     RollingUpdateStatefulSetStrategyMut, StatefulSet, StatefulSetAt,
     StatefulSetPersistentVolumeClaimRetentionPolicyMut, StatefulSetSpec, StatefulSetSpecMut,
@@ -44,6 +44,7 @@ impl<'a> Strategy<'a> for StatefulSetStrategy {
         name_format: names::dns1123_label,
         update_warnings: UpdateWarnings::Always,
         pod_spec_path: pod_template::POD_SPEC_PATH,
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] =

@@ -6,7 +6,7 @@ use super::{conversion, metrics};
 use crate::Value;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Status, Strategy, Subresource};
+use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::autoscalingv2::{
     HPAScalingRulesAt, HorizontalPodAutoscaler, HorizontalPodAutoscalerAt, HorizontalPodAutoscalerSpecMut,
     MetricSpec,
@@ -27,6 +27,7 @@ pub(crate) struct HorizontalPodAutoscalerStrategy;
 impl<'a> Strategy<'a> for HorizontalPodAutoscalerStrategy {
     type Object = HorizontalPodAutoscaler<'a>;
 
+    const OPTIONS: Options = Options { prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Reference", "The object that is scaled."),
@@ -92,7 +93,8 @@ pub(crate) struct HorizontalPodAutoscalerV1Strategy;
 impl<'a> Strategy<'a> for HorizontalPodAutoscalerV1Strategy {
     type Object = HorizontalPodAutoscaler<'a>;
 
-    const OPTIONS: Options = Options { conversion: Some(conversion::V1), ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { conversion: Some(conversion::V1), prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = HorizontalPodAutoscalerStrategy::COLUMNS;
 
     fn validate(autoscaler: HorizontalPodAutoscalerAt<'_>, old: Option<HorizontalPodAutoscaler<'_>>) {

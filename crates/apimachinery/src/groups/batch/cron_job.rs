@@ -5,7 +5,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod_template::{CONTAINERS, IMAGES, SELECTOR};
 use crate::groups::core::{pod, pod_template};
 use crate::printer::{AGE, Column, NAME, Now, boolean, cells, column, integer};
-use crate::strategy::{Options, Status, Strategy, Subresource, UpdateWarnings};
+use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::View;
 use crate::views::batchv1::{CronJob, CronJobAt, CronJobSpecMut};
 use crate::{Value, cron, printer, selector, time};
@@ -28,6 +28,7 @@ impl<'a> Strategy<'a> for CronJobStrategy {
     const OPTIONS: Options = Options {
         update_warnings: UpdateWarnings::Always,
         pod_spec_path: Some(&["spec", "jobTemplate", "spec", "template", "spec"]),
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

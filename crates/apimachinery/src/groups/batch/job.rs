@@ -37,6 +37,7 @@ impl<'a> Strategy<'a> for JobStrategy {
             "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
              remove them or set propagationPolicy=Orphan to suppress this warning",
         ),
+        unknown_selector: |field| format!("field label {field:?} not supported for Job"),
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

@@ -1,7 +1,7 @@
 //! Lease.
 
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, PrefixCheck, Strategy};
 use crate::views::coordinationv1::{Lease, LeaseAt};
 use crate::{Value, names};
 
@@ -10,7 +10,8 @@ pub(crate) struct LeaseStrategy;
 impl<'a> Strategy<'a> for LeaseStrategy {
     type Object = Lease<'a>;
 
-    const OPTIONS: Options = Options { has_plain_finalizers: true, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { has_plain_finalizers: true, prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Holder", "The identity of the holder of the lease."), AGE];
 

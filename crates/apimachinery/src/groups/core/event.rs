@@ -1,7 +1,7 @@
 //! Event in the core group, which is also the stored form of `events.k8s.io`.
 
 use crate::printer::{Column, NAME, Now, cells, column, wide};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, PrefixCheck, Strategy};
 use crate::views::corev1::{Event, EventAt};
 use crate::views::{Cursor, View};
 use crate::{Value, names, printer, time, views};
@@ -17,6 +17,7 @@ impl<'a> Strategy<'a> for EventStrategy {
         has_plain_finalizers: true,
         expires: true,
         cannot_own: true,
+        prefix_check: PrefixCheck::Never,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

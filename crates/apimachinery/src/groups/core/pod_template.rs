@@ -4,7 +4,7 @@ use super::pod;
 use crate::checks::labels;
 use crate::groups::core::pod::{security, spec};
 use crate::printer::{Column, NAME, Now, cells, column, integer, wide};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, PrefixCheck, Strategy};
 use crate::views::corev1::{PodTemplate, PodTemplateAt, PodTemplateSpec, PodTemplateSpecAt};
 use crate::views::{Map, View};
 use crate::{Value, printer};
@@ -29,6 +29,7 @@ impl<'a> Strategy<'a> for PodTemplateStrategy {
     const OPTIONS: Options = Options {
         pod_spec_path: Some(&["template", "spec"]),
         returns_deleted_object: true,
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

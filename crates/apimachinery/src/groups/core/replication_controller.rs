@@ -5,7 +5,7 @@ use super::{pod, pod_template};
 use crate::amounts::Amounts;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells};
-use crate::strategy::{Options, Scalable, Status, Strategy, Subresource};
+use crate::strategy::{Options, PrefixCheck, Scalable, Status, Strategy, Subresource};
 use crate::views::corev1::{
     ReplicationController, ReplicationControllerAt, ReplicationControllerMut, ReplicationControllerSpecMut,
 };
@@ -28,6 +28,7 @@ impl<'a> Strategy<'a> for ReplicationControllerStrategy {
         name_format: name,
         pod_spec_path: pod_template::POD_SPEC_PATH,
         orphans_by_default: true,
+        prefix_check: PrefixCheck::Never,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] =

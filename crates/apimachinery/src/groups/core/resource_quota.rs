@@ -6,7 +6,7 @@ use super::{resources, shown};
 use crate::amounts::Amounts;
 use crate::checks::go;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Status, Strategy, Subresource};
+use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::corev1::{
     ResourceQuota, ResourceQuotaAt, ScopeSelectorAt, ScopedResourceSelectorRequirement,
 };
@@ -28,8 +28,12 @@ pub(crate) struct ResourceQuotaStrategy;
 impl<'a> Strategy<'a> for ResourceQuotaStrategy {
     type Object = ResourceQuota<'a>;
 
-    const OPTIONS: Options =
-        Options { configures_admission: true, returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        configures_admission: true,
+        returns_deleted_object: true,
+        prefix_check: PrefixCheck::OnCreate,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Request", "Request represents a minimum amount of cpu/memory that a container may consume."),

@@ -4,7 +4,7 @@ use crate::Value;
 use crate::checks::go;
 use crate::groups::core::{EventStrategy as Stored, shown};
 use crate::printer::{Column, Now};
-use crate::strategy::{Conversion, Options, Strategy};
+use crate::strategy::{Conversion, Options, PrefixCheck, Strategy};
 use crate::views::corev1::{Event, EventAt};
 use crate::views::{Cursor, View};
 
@@ -30,7 +30,8 @@ pub(crate) struct EventStrategy;
 impl<'a> Strategy<'a> for EventStrategy {
     type Object = Event<'a>;
 
-    const OPTIONS: Options = Options { conversion: Some(CONVERSION), ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { conversion: Some(CONVERSION), prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = Stored::COLUMNS;
 
     fn validate(event: EventAt<'_>, old: Option<Event<'_>>) {

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::checks::{ip, labels};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Options, Strategy, UpdateWarnings};
+use crate::strategy::{Options, PrefixCheck, Strategy, UpdateWarnings};
 use crate::views::networkingv1::{
     NetworkPolicy, NetworkPolicyAt, NetworkPolicyPeerAt, NetworkPolicyPortAt, NetworkPolicyPortMut,
     NetworkPolicySpecMut,
@@ -23,7 +23,11 @@ pub(crate) struct NetworkPolicyStrategy;
 impl<'a> Strategy<'a> for NetworkPolicyStrategy {
     type Object = NetworkPolicy<'a>;
 
-    const OPTIONS: Options = Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        update_warnings: UpdateWarnings::Always,
+        prefix_check: PrefixCheck::OnCreate,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("Pod-Selector", "The pods that this policy applies to."), AGE];
 

@@ -3,7 +3,7 @@
 use crate::checks::{conditions, go, labels, percent};
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column, integer};
-use crate::strategy::{Options, Status, Strategy, Subresource};
+use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::policyv1::{PodDisruptionBudget, PodDisruptionBudgetAt, PodDisruptionBudgetSpecMut};
 use crate::views::{View, ViewMut};
 use crate::{Value, names, printer};
@@ -18,8 +18,12 @@ pub(crate) struct PodDisruptionBudgetStrategy;
 impl<'a> Strategy<'a> for PodDisruptionBudgetStrategy {
     type Object = PodDisruptionBudget<'a>;
 
-    const OPTIONS: Options =
-        Options { name_format: names::path_segment, has_plain_finalizers: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        name_format: names::path_segment,
+        has_plain_finalizers: true,
+        prefix_check: PrefixCheck::Never,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Min Available", "The minimum number of pods that must be available."),

@@ -2,7 +2,7 @@
 
 use super::parts;
 use crate::groups::core::resources;
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{Options, PrefixCheck, Strategy};
 use crate::views::ListAt;
 use crate::views::resourcev1::{DeviceClass, DeviceClassAt, DeviceSelector};
 
@@ -11,7 +11,8 @@ pub(crate) struct DeviceClassStrategy;
 impl<'a> Strategy<'a> for DeviceClassStrategy {
     type Object = DeviceClass<'a>;
 
-    const OPTIONS: Options = Options { returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { returns_deleted_object: true, prefix_check: PrefixCheck::Never, ..Options::DEFAULT };
 
     fn validate(class: DeviceClassAt<'_>, _old: Option<DeviceClass<'_>>) {
         let spec = class.spec();

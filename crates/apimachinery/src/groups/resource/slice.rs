@@ -6,7 +6,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::pod::placement;
 use crate::groups::core::{resources, volume};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{Context, Options, Strategy, UpdateWarnings};
+use crate::strategy::{Context, Options, PrefixCheck, Strategy, UpdateWarnings};
 use crate::views::corev1::NodeSelectorAt;
 use crate::views::resourcev1::{
     Counter, DeviceAt, NodeAllocatableResourceMappingMut, ResourceSlice, ResourceSliceAt, ResourceSliceMut,
@@ -35,8 +35,15 @@ pub(crate) struct ResourceSliceStrategy;
 impl<'a> Strategy<'a> for ResourceSliceStrategy {
     type Object = ResourceSlice<'a>;
 
-    const OPTIONS: Options =
-        Options { update_warnings: UpdateWarnings::Always, returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        update_warnings: UpdateWarnings::Always,
+        returns_deleted_object: true,
+        prefix_check: PrefixCheck::OnCreate,
+        unknown_selector: |field| {
+            format!("field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {field}")
+        },
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Node", "The node that the devices belong to."),

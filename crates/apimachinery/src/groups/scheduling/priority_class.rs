@@ -3,7 +3,7 @@
 use crate::Value;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, boolean, cells, column, integer};
-use crate::strategy::{Generation, Options, Strategy};
+use crate::strategy::{Generation, Options, PrefixCheck, Strategy};
 use crate::views::schedulingv1::{PriorityClass, PriorityClassAt, PriorityClassMut};
 
 /// Priority classes of the system with their values
@@ -28,6 +28,7 @@ impl<'a> Strategy<'a> for PriorityClassStrategy {
         },
         generation: Generation::AlwaysOne,
         configures_admission: true,
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::volume;
 use crate::printer::{AGE, Column, NAME, Now, boolean, cells, column};
-use crate::strategy::{Generation, Options, Strategy};
+use crate::strategy::{Generation, Options, PrefixCheck, Strategy};
 use crate::views::storagev1::{CSIDriver, CSIDriverAt, CSIDriverSpecMut};
 use crate::views::{View, ViewMut};
 use crate::{Value, printer};
@@ -25,8 +25,12 @@ pub(crate) struct CSIDriverStrategy;
 impl<'a> Strategy<'a> for CSIDriverStrategy {
     type Object = CSIDriver<'a>;
 
-    const OPTIONS: Options =
-        Options { generation: Generation::SpecFromZero, returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        generation: Generation::SpecFromZero,
+        returns_deleted_object: true,
+        prefix_check: PrefixCheck::OnCreate,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         boolean("AttachRequired", "Whether the driver needs an attach operation."),

@@ -2,7 +2,7 @@
 
 use crate::checks::labels;
 use crate::groups::core::pod::warnings::deprecated_label;
-use crate::printer::{Column, NAME, Now, cells, column};
+use crate::printer::{Column, Now};
 use crate::strategy::{Options, Strategy, UpdateWarnings};
 use crate::views::storagev1::{CSIStorageCapacity, CSIStorageCapacityAt};
 use crate::{Value, names, printer};
@@ -13,11 +13,7 @@ impl<'a> Strategy<'a> for CSIStorageCapacityStrategy {
     type Object = CSIStorageCapacity<'a>;
 
     const OPTIONS: Options = Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
-    const COLUMNS: &'static [Column<'static>] = &[
-        NAME,
-        column("StorageClassName", "The storage class that the reported capacity applies to."),
-        column("Capacity", "The capacity as reported by the driver."),
-    ];
+    const COLUMNS: &'static [Column<'static>] = printer::NAME_AND_CREATED_AT;
 
     fn validate(capacity: CSIStorageCapacityAt<'_>, _old: Option<CSIStorageCapacity<'_>>) {
         labels::selector(capacity.node_topology());
@@ -45,10 +41,6 @@ impl<'a> Strategy<'a> for CSIStorageCapacityStrategy {
     }
 
     fn cells(capacity: CSIStorageCapacity<'_>, _now: Now) -> Vec<Value> {
-        cells![
-            capacity.metadata().name(),
-            capacity.storage_class_name(),
-            printer::amount(capacity.capacity(), "<unset>")
-        ]
+        printer::name_and_created_at(capacity)
     }
 }
