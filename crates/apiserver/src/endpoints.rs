@@ -129,6 +129,17 @@ pub(crate) fn is_bindings(resource: &Resource) -> bool {
     resource.group.is_empty() && resource.plural == "bindings"
 }
 
+/// The field manager given by the client, or the part of its user agent before the slash.
+fn manager(request: &Authorized, options: &WriteOptions) -> String {
+    if !options.field_manager.is_empty() {
+        return options.field_manager.clone();
+    }
+    let agent = request.parts().headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    let agent = agent.unwrap_or_default().split('/').next().unwrap_or_default();
+    let name: String = agent.chars().filter(|c| !c.is_control()).take(MANAGER_LENGTH_MAX).collect();
+    if name.is_empty() { "unknown".to_owned() } else { name }
+}
+
 impl<'a> Call<'a> {
     /// Refuses routes that upstream does not have: writes without a namespace, creates with a name.
     fn check_path(&self, verb: &str) -> Result<(), Status> {
@@ -180,24 +191,13 @@ impl<'a> Call<'a> {
             resource: &self.resource,
             namespace: &self.namespace,
             subresource: &self.subresource,
-            manager: self.manager(&options),
+            manager: manager(&self.request, &options),
             applies: false,
             conversions: Default::default(),
             options,
             deadline: self.deadline(),
             notes: Some(self.request.notes()),
         }
-    }
-
-    /// The field manager given by the client, or the part of its user agent before the slash.
-    fn manager(&self, options: &WriteOptions) -> String {
-        if !options.field_manager.is_empty() {
-            return options.field_manager.clone();
-        }
-        let agent = self.request.parts().headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
-        let agent = agent.unwrap_or_default().split('/').next().unwrap_or_default();
-        let name: String = agent.chars().filter(|c| !c.is_control()).take(MANAGER_LENGTH_MAX).collect();
-        if name.is_empty() { "unknown".to_owned() } else { name }
     }
 
     /// A PUT or apply to a missing object creates it, which needs the permission to create.

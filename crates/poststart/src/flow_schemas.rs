@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::patch::apply::apply;
 use apimachinery::status::Status;
-use apimachinery::views::flowcontrolv1::{FlowSchema, FlowSchemaMut};
-use apimachinery::views::{View, ViewMut};
+use apimachinery::views::View;
+use apimachinery::views::flowcontrolv1::FlowSchema;
 use apimachinery::{Value, kinds, meta, time};
 use apirequest::{User, now_s};
 use flowcontrol::Levels;
@@ -67,17 +68,20 @@ async fn write_conditions(registry: &Registry, levels: &Levels) -> Result<(), St
     let resource = kinds::find("flowcontrol.apiserver.k8s.io", "v1", "flowschemas");
     let resource = resource.ok_or_else(Status::no_such_resource)?;
     let caller = User::server();
-    let write = Write::by_server(&caller, resource, "", "status");
+    let manager = "api-priority-and-fairness-config-consumer-v1".to_owned();
+    let write = Write { manager, applies: true, ..Write::by_server(&caller, resource, "", "status") };
+    let api_version = resource.api_version();
     let schemas = registry.cacher().kind(resource)?.objects();
     for schema in schemas.values().filter(|schema| condition(schema.value(), levels).is_some()) {
-        let mut edit = |current: &Value| {
-            let mut new = current.clone();
-            if let Some(condition) = condition(current, levels) {
-                FlowSchemaMut::of(&mut new).status().conditions().set_json(json!([condition]));
-            }
-            Ok(new)
-        };
         let name = meta::of(schema.value()).name();
+        let mut edit = |current: &Value| {
+            let Some(condition) = condition(current, levels) else { return Ok(current.clone()) };
+            let config = json!({
+                "apiVersion": api_version, "kind": &*resource.kind, "metadata": {"name": name},
+                "status": {"conditions": [condition]},
+            });
+            apply(write.ownership(&api_version), current, &config, true).map_err(|error| error.to_status())
+        };
         match registry.update(&write, name, Part::Status, Source::Patch, &mut edit).await {
             // Another client has changed the schema first.
             Err(status) if !matches!(status.code, 404 | 409) => return Err(status),

@@ -169,5 +169,5 @@ pub(super) async fn patch_scale(mut call: Call<'_>) -> Result<Response<Body>, St
         patch.apply(type_name, &mut scale)?;
         Ok(scale)
     };
-    subresource::write_scale(call, options, &mut edit).await
+    subresource::write_scale(call, options, Source::Patch, &mut edit).await
 }

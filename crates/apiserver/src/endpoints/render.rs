@@ -196,6 +196,10 @@ pub(crate) fn write_row(
     let tree = if resource.custom.is_some() { record.decode() } else { record.decode_shown() };
     out.extend_from_slice(b"{\"cells\":");
     write_json(out, &table::cells(resource, &tree, now_s));
+    if let Some(condition) = table::row_condition(resource, &tree) {
+        out.extend_from_slice(b",\"conditions\":");
+        write_json(out, &[condition]);
+    }
     out.extend_from_slice(b",\"object\":");
     match output.row_object {
         RowObject::None => out.extend_from_slice(b"null"),

@@ -16,7 +16,7 @@ use apimachinery::views::authorizationv1::{
     SubjectRulesReviewStatusMut,
 };
 use apimachinery::views::{List, View, ViewMut};
-use apimachinery::{Value, meta, time, validate};
+use apimachinery::{Value, managed_fields, meta, time, validate};
 use apirequest::options::WriteOptions;
 use apirequest::user::{read_user, user_info};
 use apirequest::{Body, User, negotiate, now_s};
@@ -29,7 +29,7 @@ use registry::Write;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::body;
+use super::{body, manager};
 use crate::ApiServer;
 
 /// For requests without a timeout.
@@ -95,18 +95,21 @@ fn admit<'a>(
 ) -> BoxFuture<'a, Result<(), Status>> {
     Box::pin(async move {
         let query = request.parts().uri.query().unwrap_or_default();
+        let options = WriteOptions::parse(query, "CreateOptions")?;
         let write = Write {
             caller: request.caller(),
             resource,
             namespace: &request.info().namespace,
             subresource: "",
-            options: WriteOptions::parse(query, "CreateOptions")?,
-            manager: String::new(),
+            manager: manager(request, &options),
+            options,
             applies: false,
             conversions: Default::default(),
             deadline: request.deadline().unwrap_or_else(|| Instant::now() + ADMISSION_TIMEOUT),
             notes: Some(request.notes()),
         };
+        write.record(&Value::Null, review);
+        managed_fields::unfold(review);
         let name = meta::of(review).name().to_owned();
         server.registry().admit_body(&write, &name, review).await
     })

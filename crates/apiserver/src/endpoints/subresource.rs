@@ -1,7 +1,7 @@
 //! Subresources: routes each to its endpoint, and serves `scale` and `binding`.
 
 use apimachinery::rest::scale;
-use apimachinery::status::{GroupKind, Status, aggregate};
+use apimachinery::status::{GroupKind, GroupResource, Status, aggregate};
 use apimachinery::{Value, kinds, meta, validate};
 use apirequest::options::{Freshness, WriteOptions};
 use apirequest::{Body, negotiate};
@@ -139,7 +139,7 @@ async fn update_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
         call.request.notes(),
     )?;
     body::place(&mut sent, &call.namespace)?;
-    write_scale(call, options, &mut |_| Ok(sent.clone())).await
+    write_scale(call, options, Source::Whole, &mut |_| Ok(sent.clone())).await
 }
 
 pub(super) fn scale_type() -> Expected {
@@ -150,6 +150,7 @@ pub(super) fn scale_type() -> Expected {
 pub(super) async fn write_scale(
     call: Call<'_>,
     options: WriteOptions,
+    source: Source,
     edit: &mut (dyn FnMut(&Value) -> Result<Value, Status> + Send),
 ) -> Result<Response<Body>, Status> {
     let resource = call.resource.clone();
@@ -158,17 +159,17 @@ pub(super) async fn write_scale(
         let sent = edit(&scale::of(&resource, current))?;
         body::check_name(&sent, &name)?;
         let (sent_uid, uid) = (meta::of(&sent).uid(), meta::of(current).uid());
-        if !sent_uid.is_empty() && sent_uid != uid {
+        if source == Source::Patch && !sent_uid.is_empty() && sent_uid != uid {
             let why =
                 format!("Precondition failed: UID in precondition: {sent_uid}, UID in object meta: {uid}");
-            return Err(Status::conflict(group_resource(&resource), &name, why));
+            let of_scale = format!("{}/scale", resource.plural);
+            return Err(Status::conflict(GroupResource::new(&resource.group, &of_scale), &name, why));
         }
         scale::apply(&resource, current, &sent)
             .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), &name, &errors))
     };
     let write = call.write(options);
-    let updated =
-        call.server.registry().update(&write, &call.name, Part::Main, Source::Patch, &mut edit).await?;
+    let updated = call.server.registry().update(&write, &call.name, Part::Main, source, &mut edit).await?;
     match updated {
         Updated::Object(object) => scale_response(&call, object.value()),
         Updated::Missing => Err(Status::not_found(group_resource(&resource), &call.name)),
