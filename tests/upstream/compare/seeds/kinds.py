@@ -8,7 +8,7 @@ from compare.session import Session, dry
 from compare.trial import HAVE_CONTROLLERS
 from compare.values import Json
 
-area = Area()
+area = Area(extensions.area.setup)
 MODULES = (access, core, devices, extensions, network, pods, services, storage, workloads)
 SEEDS = [seed for module in MODULES for seed in module.area.seeds.values() if seed.generates and not seed.needs]
 OWNER = D(apiVersion="v1", kind="Pod", name="o", uid=UID)

@@ -337,3 +337,9 @@ def large_objects(session: Session) -> None:
         brief.send("label", "PATCH", url, D(metadata=D(labels=LABELS)), MERGE)
         brief.send("delete", "DELETE", url)
     session.send("above the limit of a request", "POST", MAPS, D(config_map("huge"), x="x" * 3_200_000))
+
+
+@area.script
+def times(session: Session) -> None:
+    fractions = ("", ".1", ".123456", ".1234567", ",123456")
+    session.try_create(lease("times"), *({"spec.renewTime": f"2020-01-02T03:04:05{each}Z"} for each in fractions))
