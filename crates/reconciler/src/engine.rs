@@ -97,7 +97,8 @@ impl Engine {
         loop {
             self.take_keys(&informers);
             self.drop_trees();
-            self.queue.advance(self.now().ms);
+            let began_ms = self.now().ms;
+            self.queue.advance(began_ms);
             self.release();
             if self.begin_plans() {
                 // More events are available: process those that have arrived, and let other tasks run.
@@ -111,11 +112,9 @@ impl Engine {
                 }
                 continue;
             }
-            // After the plans, because they may set timers.
-            let due = self
-                .queue
-                .next_due_ms(self.now().ms)
-                .map(|due_ms| self.started + Duration::from_millis(due_ms));
+            // After the plans, because they may set timers. A pause that has ended since `began_ms` is due too.
+            let due =
+                self.queue.next_due_ms(began_ms).map(|due_ms| self.started + Duration::from_millis(due_ms));
             let timer = async {
                 match due {
                     Some(due) => tokio::time::sleep_until(due).await,

@@ -42,7 +42,20 @@ impl Plan {
         }
     }
 
-    /// Writes the status if the plan has no actions. If the last plan was refused, it is written before the actions, so
+    /// Whether the plan has nothing but events.
+    pub fn is_idle(&self) -> bool {
+        self.actions.iter().all(|action| matches!(action, Action::Event(_) | Action::Regardless))
+    }
+
+    /// Adds actions that run even if earlier ones fail.
+    pub fn push_regardless(&mut self, actions: Vec<Action>) {
+        if !self.actions.is_empty() && !actions.is_empty() {
+            self.push(Action::Regardless);
+        }
+        self.actions.extend(actions);
+    }
+
+    /// Writes the status if the plan is idle. If the last plan was refused, it is written before the actions, so
     /// that it is also current while a quota or a policy refuses them.
     pub fn set_status_if_idle_or_refused<'a>(
         &mut self,
@@ -50,7 +63,7 @@ impl Plan {
         object: impl HasStatus<'a>,
         status: impl FnOnce() -> Value,
     ) {
-        if self.actions.is_empty() || last_failure.is_some_and(|failure| !failure.conflict) {
+        if self.is_idle() || last_failure.is_some_and(|failure| !failure.conflict) {
             let actions = std::mem::take(&mut self.actions);
             self.set_status(object, status());
             self.actions.extend(actions);
@@ -77,6 +90,8 @@ pub enum Part {
     Status,
     /// Owner references and finalizers, by a patch: the roles of most controllers allow no update of a pod.
     Ownership,
+    /// New values of labels, by a patch.
+    Labels,
     /// The status, by a patch, for roles that allow no update of it.
     PatchedStatus,
 }
@@ -126,6 +141,8 @@ pub enum Action {
         kind: Kind,
         object: Arc<Value>,
         grace_period_s: Option<i64>,
+        /// The object stays until its dependents are gone.
+        in_foreground: bool,
         report: Option<Report>,
     },
     /// Reads an object, and drops the rest of the plan if the cache was outdated. Each kind has its own watch, so the
@@ -135,6 +152,8 @@ pub enum Action {
         key: Key,
         expected: Precondition,
     },
+    /// The actions after this one run even if one before it has failed.
+    Regardless,
     Event(Event),
     /// Work that needs responses of the API server, and sends its own requests.
     Live(Live),
@@ -226,12 +245,26 @@ impl Action {
 
     /// Dependents are deleted in the background.
     pub fn delete<'a, T: Object<'a>>(object: T) -> Action {
-        Action::Delete { kind: T::KIND, object: object.identity(), grace_period_s: None, report: None }
+        Action::deletion(object, None, false)
     }
 
     /// Without a grace period.
     pub fn force_delete<'a, T: Object<'a>>(object: T) -> Action {
-        Action::Delete { kind: T::KIND, object: object.identity(), grace_period_s: Some(0), report: None }
+        Action::deletion(object, Some(0), false)
+    }
+
+    pub fn delete_in_foreground<'a, T: Object<'a>>(object: T) -> Action {
+        Action::deletion(object, None, true)
+    }
+
+    fn deletion<'a, T: Object<'a>>(object: T, grace_period_s: Option<i64>, in_foreground: bool) -> Action {
+        Action::Delete {
+            kind: T::KIND,
+            object: object.identity(),
+            grace_period_s,
+            in_foreground,
+            report: None,
+        }
     }
 
     pub fn event<'a>(regarding: impl Object<'a>, reason: &'static str, text: String) -> Action {

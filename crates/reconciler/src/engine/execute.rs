@@ -4,7 +4,7 @@
 //! - No action starts after the term of leadership has ended.
 //! - An object is created at most once: when an answer is lost, the same name is tried again, and an object of that
 //!   name with the same owners is the one that was meant.
-//! - After a failure the rest of a plan is dropped: a new plan follows.
+//! - After a failure the rest of a plan is dropped, up to an `Action::Regardless`; a new plan follows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,19 +70,21 @@ impl Executor {
             while let Some(next) = actions.next_if(|next| self::class(next) == class) {
                 independent.push(next);
             }
-            self.run_concurrently(independent, &mut outcome).await;
-            if outcome.failure.is_some() {
-                break;
+            if let Some(failure) = self.run_concurrently(independent, &mut outcome).await {
+                // A refusal says more than a conflict.
+                outcome.failure = outcome.failure.filter(|earlier| !earlier.conflict).or(Some(failure));
+                actions.find(|action| matches!(action, Action::Regardless));
             }
         }
         outcome
     }
 
     /// Executes independent actions concurrently.
-    async fn run_concurrently(&self, mut actions: Vec<Action>, outcome: &mut Outcome) {
+    async fn run_concurrently(&self, mut actions: Vec<Action>, outcome: &mut Outcome) -> Option<Failure> {
         let creates = matches!(actions.first(), Some(Action::Create { .. }));
         let mut size = if creates { 1 } else { REQUESTS_AT_ONCE };
-        while !actions.is_empty() && outcome.failure.is_none() {
+        let mut failed = None;
+        while !actions.is_empty() && failed.is_none() {
             let rest = actions.split_off(size.min(actions.len()));
             let results = join_all(actions.into_iter().map(|action| self.execute_one(action))).await;
             actions = rest;
@@ -94,10 +96,11 @@ impl Executor {
                         outcome.waits.extend(done.wait);
                         outcome.again = outcome.again.or(done.again);
                     }
-                    Err(failure) => outcome.failure = Some(failure),
+                    Err(failure) => failed = Some(failure),
                 }
             }
         }
+        failed
     }
 
     async fn execute_one(&self, action: Action) -> Result<ActionResult, Failure> {
@@ -107,6 +110,7 @@ impl Executor {
             return Err(Failure { verb: Verb::Live, message, conflict: true });
         }
         match action {
+            Action::Regardless => Ok(ActionResult::default()),
             Action::Event(event) => {
                 event.record(&self.access.recorder);
                 Ok(ActionResult::default())
@@ -116,19 +120,23 @@ impl Executor {
                 if result.as_ref().is_err_and(is_in_terminating_namespace) {
                     return Ok(ActionResult::default()); // the owner is deleted with the namespace
                 }
-                self.report(report, &result);
+                // An object that exists already shows only that the cache is behind.
+                self.report(
+                    report.filter(|_| !result.as_ref().is_err_and(Error::is_already_exists)),
+                    &result,
+                );
                 match result {
                     Ok(created) => Ok(ActionResult { wait: version(kind, &created), again: None }),
                     Err(error) => Err(failed(Verb::Create, &error)),
                 }
             }
             Action::Update { kind, part, object } => self.update(kind, part, &object).await,
-            Action::Delete { kind, object, grace_period_s, report } => {
+            Action::Delete { kind, object, grace_period_s, in_foreground, report } => {
                 let meta = meta::of(&object);
                 let options = DeleteOptions {
                     uid: meta.uid().to_owned(),
                     grace_period_s,
-                    propagation_policy: "Background".to_owned(),
+                    propagation_policy: if in_foreground { "Foreground" } else { "Background" }.to_owned(),
                     ..DeleteOptions::default()
                 };
                 let api = kind.api_in(&self.access.client, meta.namespace());
@@ -183,6 +191,10 @@ impl Executor {
                 let wanted = object_meta(object);
                 patch["metadata"]["ownerReferences"] = wanted.owner_references().json().clone();
                 patch["metadata"]["finalizers"] = wanted.finalizers().json().clone();
+                api.patch(meta.name(), &Patch::Merge(patch)).await
+            }
+            Part::Labels => {
+                patch["metadata"]["labels"] = object_meta(object).labels().json().clone();
                 api.patch(meta.name(), &Patch::Merge(patch)).await
             }
             Part::PatchedStatus => {
@@ -261,6 +273,7 @@ fn class(action: &Action) -> (Verb, Option<Kind>, Option<Part>) {
         Action::Delete { kind, .. } => (Verb::Delete, Some(*kind), None),
         Action::Confirm { kind, .. } => (Verb::Confirm, Some(*kind), None),
         Action::Event(_) | Action::Live(_) => (Verb::Live, None, None),
+        Action::Regardless => (Verb::Confirm, None, None),
     }
 }
 

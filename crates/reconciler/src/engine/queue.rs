@@ -182,7 +182,10 @@ impl Queue {
         item.failures += 1;
         item.failure = Some(failure);
         item.waits = waits;
-        let failures = item.failures;
+        let (failures, has_changed) = (item.failures, item.changed);
+        if has_changed {
+            self.add(task.clone());
+        }
         self.add_at(task, now_ms + doubled.min(BACKOFF_MS_MAX));
         failures
     }
@@ -305,6 +308,17 @@ mod tests {
         assert_eq!(queue.next(|_| true).unwrap().1.unwrap().message, "no");
         queue.failed(task(0, "a"), Vec::new(), failure, now_ms);
         queue.add(task(0, "a"));
+        assert_eq!(next(&mut queue), "a0");
+    }
+
+    #[test]
+    fn a_change_during_a_failing_plan_is_not_lost() {
+        let mut queue = Queue::new(1);
+        queue.add(task(0, "a"));
+        next(&mut queue);
+        queue.add(task(0, "a"));
+        let failure = Failure { verb: Verb::Create, message: "no".to_owned(), conflict: false };
+        queue.failed(task(0, "a"), Vec::new(), failure, 0);
         assert_eq!(next(&mut queue), "a0");
     }
 
