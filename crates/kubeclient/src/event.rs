@@ -8,6 +8,7 @@ mod core_event;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use apimachinery::views::eventsv1::{Event, EventMut};
@@ -130,12 +131,15 @@ pub(crate) fn now_us() -> i64 {
 }
 
 fn build(event: RecordedEvent<'_>, controller: &str, instance: &str, now_us: i64) -> Value {
+    // Events of the same microsecond need different names; client-go has nanoseconds for that.
+    static BUILT: AtomicI64 = AtomicI64::new(0);
+    let suffix = now_us.saturating_mul(1000).saturating_add(BUILT.fetch_add(1, Ordering::Relaxed) % 1000);
     let regarding = meta::of(event.regarding);
     let namespace = if regarding.namespace().is_empty() { "default" } else { regarding.namespace() };
     let mut object = json!({
         "apiVersion": "events.k8s.io/v1",
         "kind": "Event",
-        "metadata": {"name": format!("{}.{:x}", regarding.name(), now_us.saturating_mul(1000)), "namespace": namespace},
+        "metadata": {"name": format!("{}.{suffix:x}", regarding.name()), "namespace": namespace},
         "eventTime": time::format_us(now_us),
         "reportingController": controller,
         "reportingInstance": instance,

@@ -1,7 +1,7 @@
 //! Events in the form of client-go's older recorder, which controllers use: with `source`, `count`, `firstTimestamp`
 //! and `lastTimestamp`.
 //!
-//! Invariant: about one object at most 25 events are written at once, then one in five minutes.
+//! Invariant: about one object at most 25 events of a type are written at once, then one in five minutes.
 //! Not here: which events belong together (event.rs).
 
 use std::collections::HashMap;
@@ -54,7 +54,13 @@ pub(super) struct SpamFilter(HashMap<String, (f64, Instant)>);
 impl SpamFilter {
     pub(super) fn allow(&mut self, event: eventsv1::Event<'_>) -> bool {
         let regarding = event.regarding();
-        let key = [event.reporting_controller(), regarding.kind(), regarding.uid(), regarding.name()];
+        let key = [
+            event.reporting_controller(),
+            regarding.kind(),
+            regarding.uid(),
+            regarding.name(),
+            event.type_(),
+        ];
         if self.0.len() >= OBJECTS_MAX {
             self.0.clear();
         }
