@@ -170,9 +170,9 @@ impl TestCluster {
                 meta::of_mut(&mut object).set_generation(generation + i64::from(changed));
             }
             Part::Status | Part::PatchedStatus => object["spec"] = old["spec"].clone(),
-            Part::Ownership => {
+            Part::Ownership | Part::Labels => {
                 let written = std::mem::replace(&mut object, (*old).clone());
-                for field in ["ownerReferences", "finalizers"] {
+                for field in ["ownerReferences", "finalizers", "labels"] {
                     meta::of_mut(&mut object).set(field, meta::of(&written).field(field).cloned());
                 }
             }
@@ -365,7 +365,7 @@ impl TestCluster {
                 );
             }
             Action::Event(note) => self.events.push(format!("{}: {}", note.reason, note.text)),
-            Action::Live(_) => {}
+            Action::Live(_) | Action::Regardless => {}
         }
         Ok(())
     }

@@ -31,11 +31,11 @@ pub(super) fn check(controller: &str, action: &Action) {
         Action::Create { kind, .. } => (kind, "create", ""),
         Action::Update { kind, part: Part::Main, .. } => (kind, "update", ""),
         Action::Update { kind, part: Part::Status, .. } => (kind, "update", "/status"),
-        Action::Update { kind, part: Part::Ownership, .. } => (kind, "patch", ""),
+        Action::Update { kind, part: Part::Ownership | Part::Labels, .. } => (kind, "patch", ""),
         Action::Update { kind, part: Part::PatchedStatus, .. } => (kind, "patch", "/status"),
         Action::Delete { kind, .. } => (kind, "delete", ""),
         Action::Confirm { kind, .. } => (kind, "get", ""),
-        Action::Event(_) | Action::Live(_) => return,
+        Action::Event(_) | Action::Live(_) | Action::Regardless => return,
     };
     let resource = kind.resource();
     let group = if resource.group.is_empty() { "core" } else { &resource.group };

@@ -4,8 +4,8 @@
 //! confirmed that it is not being deleted: otherwise it would take back what `--cascade=orphan` has just released, and
 //! the garbage collector would delete that. Source: upstream's `ControllerRefManager`.
 
-use apimachinery::meta;
 use apimachinery::selector::LabelSelector;
+use apimachinery::{Value, meta};
 use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
 
@@ -14,8 +14,13 @@ pub(super) trait Owner<'a>: Object<'a> {
     /// `None` if it has none. An invalid one matches nothing.
     fn selector(self) -> Option<LabelSelector>;
 
-    /// Whether a selected object of `kind` with this name can belong to it.
-    fn may_own(self, _kind: Kind, _name: &str) -> bool {
+    /// Whether a selected object of `kind` can belong to it.
+    fn may_own(self, _kind: Kind, _object: &Value) -> bool {
+        true
+    }
+
+    /// Whether it gives up a dependent that does not belong to it any more, or only ignores it.
+    fn releases(self, _kind: Kind, _object: &Value) -> bool {
         true
     }
 }
@@ -48,7 +53,7 @@ pub(super) fn owners<'a, O: Owner<'a>>(cache: &'a Cache, change: &Change<'_>, ke
 pub(super) fn dependents<'a, T: Object<'a>, O: Owner<'a>>(cache: &'a Cache, owner: O) -> Dependents<T> {
     let (selector, namespace, uid) = (owner.selector(), owner.meta().namespace(), owner.meta().uid());
     let mut dependents = Dependents { members: Vec::new(), actions: Vec::new() };
-    let may_own = |object: T| owner.may_own(T::KIND, object.meta().name());
+    let may_own = |object: T| owner.may_own(T::KIND, object.json());
     let released = |object: T| {
         let mut changed = object.to_json();
         object_meta_mut(&mut changed).owner_references().retain(|reference| reference.uid() != uid);
@@ -60,15 +65,13 @@ pub(super) fn dependents<'a, T: Object<'a>, O: Owner<'a>>(cache: &'a Cache, owne
         // A revision that kube-controller-manager has adopted from another set may be the one that the pods name.
         if is_selected && (T::KIND != Kind::Pod || may_own(object)) {
             dependents.members.push(object);
-        } else if !owner.is_terminating() {
+        } else if !owner.is_terminating() && owner.releases(T::KIND, object.json()) {
             dependents.actions.push(Action::ownership(T::KIND, released(object)));
         }
     }
     let Some(selector) = selector.filter(|_| !owner.is_terminating()) else { return dependents };
     let mut orphans: Vec<T> = if T::KIND == Kind::Pod {
-        let adopts_finished = !matches!(O::KIND, Kind::ReplicaSet | Kind::ReplicationController);
-        let pods = cache.pods_matching(namespace, &selector).into_iter();
-        pods.filter(|pod| adopts_finished || !pod.is_finished()).map(|pod| T::of(pod.json())).collect()
+        cache.pods_matching(namespace, &selector).into_iter().map(|pod| T::of(pod.json())).collect()
     } else {
         cache.in_namespace::<T>(namespace).filter(|object| selector.matches_object(object.json())).collect()
     };

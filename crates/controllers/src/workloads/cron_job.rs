@@ -4,147 +4,222 @@
 //! texts: upstream's `pkg/controller/cronjob`.
 //! Not here: the times of a schedule (apimachinery's `cron`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use apimachinery::cron::Schedule;
 use apimachinery::views::batchv1::{CronJob, CronJobStatusMut, Job, JobMut};
+use apimachinery::views::corev1::ObjectReference;
 use apimachinery::{Value, meta, time};
+use reconciler::Verb;
 use reconciler::object::copy_labels_and_annotations;
 use reconciler::prelude::*;
 use serde_json::json;
 
-use crate::workloads::job::has_ended;
+use crate::workloads::job::{end_of, has_ended};
 
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 /// More missed times than this cause a warning.
-const MISSED_MAX: usize = 100;
+const MISSED_MAX: i64 = 100;
 /// Longest timer, because the machine's clock may change.
 const SLEEP_S_MAX: i64 = 600;
 
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "cronjob-controller",
-    watches: &[Kind::CronJob, Kind::Job],
-    affected: |_, change, keys| match change.kind {
-        Kind::CronJob => keys.push(change.key()),
-        _ => {
-            let meta = change.meta();
-            let owner = meta.controller().filter(|owner| owner.kind == "CronJob");
-            keys.extend(owner.map(|owner| Key::new(meta.namespace(), owner.name)));
-        }
-    },
-    plan,
-};
+#[derive(Default)]
+pub(crate) struct CronJobController {
+    /// Cron jobs whose last change was one of the schedule, with its time. It does not make a past time due.
+    rescheduled_ms: BTreeMap<Key, u64>,
+}
 
-fn plan(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let mut plan = Plan::default();
-    let Some(cron) = cache.get::<CronJob>(&key.namespace, &key.name) else { return plan };
-    let jobs: Vec<Job<'_>> = cache.dependents::<Job>(cron.meta()).collect();
-    let is_known = |uid: &str| jobs.iter().any(|job| uid == job.meta().uid());
-    let missing = cron.status().active().iter().find(|known| !is_known(known.uid()));
-    let (ended, running): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| has_ended(*job));
-    let (mut active, unexpected): (Vec<_>, Vec<_>) =
-        running.into_iter().partition(|job| is_scheduled(cron, *job));
-    if cron.spec().concurrency_policy() == "Replace" {
-        active.retain(|job| !job.is_terminating());
+impl Controller for CronJobController {
+    fn name(&self) -> &'static str {
+        "cronjob-controller"
     }
-    plan.actions = clean_up(cron, &ended);
-    let due = match cron.is_terminating() || cron.spec().suspend().unwrap_or(false) {
-        true => None,
-        false => due(context, cron, &mut plan),
-    };
-    let mut last_s = cron.status().last_schedule_time().unix_s();
-    if let Some((at_s, schedule)) = due {
-        let name = job_name(cron, at_s);
-        if cache.get::<Job>(&key.namespace, &name).is_some() {
-            last_s = Some(at_s); // created, but the status could not be written
-        } else {
-            match cron.spec().concurrency_policy() {
-                "Forbid" if !active.is_empty() => {
-                    // The job is created later if the running one ends before the next time.
-                    let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
-                    if context.failure.is_none() && plan.actions.is_empty() {
-                        plan.push(Action::event(cron, "JobAlreadyActive", why.to_owned()));
-                    }
-                }
-                "Replace" if !active.is_empty() => {
-                    // The list of active jobs is written first: a job in it that does not exist counts as missing.
-                    plan.set_status(cron, status(cron, &[], &ended, last_s));
-                    plan.actions.extend(active.iter().map(|job| delete(cron, *job)));
-                    return plan;
-                }
-                _ => {
-                    plan.push(create(cron, &name, at_s, &schedule));
-                    last_s = Some(at_s);
-                }
+
+    fn watches(&self) -> &'static [Kind] {
+        &[Kind::CronJob, Kind::Job]
+    }
+
+    fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        let Some(cron) = change.of::<CronJob>() else {
+            let owners = change.versions().filter_map(|job| meta::of(job).controller());
+            for owner in owners.filter(|owner| owner.kind == "CronJob") {
+                let key = Key::new(change.meta().namespace(), owner.name);
+                self.rescheduled_ms.remove(&key);
+                keys.push(key);
             }
+            return;
+        };
+        match cron.versions().count() == 2
+            && cron.differs(|cron| (cron.spec().schedule(), cron.spec().time_zone()))
+        {
+            true => self.rescheduled_ms.insert(change.key(), change.at_ms),
+            false => self.rescheduled_ms.remove(&change.key()),
+        };
+        keys.push(change.key());
+    }
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        let mut plan = Plan::default();
+        let Some(cron) = context.cache.get::<CronJob>(&key.namespace, &key.name) else { return plan };
+        let jobs: Vec<Job<'_>> = context.cache.dependents::<Job>(cron.meta()).collect();
+        let age_s = |at_ms: &u64| i64::try_from(context.now.ms.saturating_sub(*at_ms) / 1000).unwrap_or(0);
+        let rescheduled_s = self.rescheduled_ms.get(key).map(|at_ms| context.now.wall_s - age_s(at_ms));
+        let due = match cron.is_terminating() || cron.spec().suspend().unwrap_or(false) {
+            true => None,
+            false => due(context, cron, rescheduled_s, &mut plan),
+        };
+        let surplus = surplus(cron, &jobs);
+        let clean_up = surplus.iter().map(|job| delete(cron, *job)).collect();
+        // Jobs are scheduled also while old ones cannot be deleted.
+        let is_refused =
+            context.failure.is_some_and(|failure| failure.verb == Verb::Delete && !failure.conflict);
+        let (first, last) = if is_refused { (Vec::new(), clean_up) } else { (clean_up, Vec::new()) };
+        plan.actions.extend(first);
+        let (status, events) = review(context.cache, cron, &jobs, if is_refused { &[] } else { &surplus });
+        let due_name = due.as_ref().map(|(at_s, _)| job_name(cron, *at_s));
+        let is_current = cron.has_status(&status);
+        plan.set_status(cron, status);
+        plan.actions.extend(events.into_iter().chain(warn_of_unexpected(cron, &jobs, due_name)));
+        if let Some((at_s, schedule)) = due.filter(|_| is_current) {
+            start(context.cache, cron, at_s, &schedule, &mut plan);
         }
+        plan.push_regardless(last);
+        plan
     }
-    if let Some(missing) = missing {
-        let text = format!("Active job went missing: {}", missing.name());
-        plan.push(Action::event(cron, "MissingJob", text));
-    }
-    for job in unexpected.into_iter().filter(|job| context.is_fresh(*job)) {
-        let name = job.meta().name();
-        if last_s.is_none_or(|last_s| name != job_name(cron, last_s)) {
-            let text = format!("Saw a job that the controller did not create or forgot: {name}");
-            plan.push(Action::warning(cron, "UnexpectedJob", text));
-        }
-    }
-    let status = status(cron, &active, &ended, last_s);
-    for job in &ended {
-        let was_active = cron.status().active().iter().any(|known| known.uid() == job.meta().uid());
-        if was_active {
-            let how = if job.is_true("Complete") { "Complete" } else { "Failed" };
-            let text = format!("Saw completed job: {}, condition: {how}", job.meta().name());
-            plan.push(Action::event(cron, "SawCompletedJob", text));
-        }
-    }
-    plan.set_status(cron, status);
-    plan
 }
 
 fn job_name(cron: CronJob<'_>, at_s: i64) -> String {
     format!("{}-{}", cron.meta().name(), at_s / 60)
 }
 
-/// Whether this controller has created the job. The concurrency policy does not apply to other jobs, such as those of
-/// `kubectl create job --from`, which earlier releases listed as active.
-fn is_scheduled(cron: CronJob<'_>, job: Job<'_>) -> bool {
-    let meta = job.meta();
-    let is_listed = cron.status().active().iter().any(|known| known.uid() == meta.uid());
-    let is_latest =
-        cron.status().last_schedule_time().unix_s().is_some_and(|at_s| meta.name() == job_name(cron, at_s));
-    is_latest || is_listed && meta.annotation(INSTANTIATE) != Some("manual")
+/// The status without the jobs that have ended or are gone, and the events about these. `deleted` were just deleted.
+fn review(cache: &Cache, cron: CronJob<'_>, jobs: &[Job<'_>], deleted: &[Job<'_>]) -> (Value, Vec<Action>) {
+    let deleted: BTreeSet<&str> = deleted.iter().map(|job| job.meta().uid()).collect();
+    let (mut active, mut events) = (Vec::new(), Vec::new());
+    for listed in cron.status().active().iter().filter(|listed| !deleted.contains(listed.uid())) {
+        let Some(job) = cache.get::<Job>(cron.meta().namespace(), listed.name()) else {
+            events.push(Action::event(
+                cron,
+                "MissingJob",
+                format!("Active job went missing: {}", listed.name()),
+            ));
+            continue;
+        };
+        match end_of(job).filter(|_| is_own(cron, job) && job.meta().uid() == listed.uid()) {
+            Some(end) => {
+                let text = format!("Saw completed job: {}, condition: {}", listed.name(), end.type_());
+                events.push(Action::event(cron, "SawCompletedJob", text));
+            }
+            // Earlier releases listed the jobs of `kubectl create job --from`, to which no policy applies.
+            None if job.meta().annotation(INSTANTIATE) == Some("manual") => {}
+            None => active.push(listed.json().clone()),
+        }
+    }
+    let mut status = with_active(cron, active);
+    let succeeded = jobs.iter().filter(|job| job.is_true("Complete"));
+    let times_s = succeeded.filter_map(|job| job.status().completion_time().unix_s());
+    if let Some(success_s) = times_s.chain(cron.status().last_successful_time().unix_s()).max() {
+        CronJobStatusMut::of(&mut status).last_successful_time().set(time::format_s(success_s));
+    }
+    (status, events)
 }
 
-/// The latest time that has passed and has no job, with the schedule. Also sets the timer.
-fn due(context: &Context<'_>, cron: CronJob<'_>, plan: &mut Plan) -> Option<(i64, Schedule)> {
-    let now_s = context.now.wall_s;
-    let schedule = match Schedule::parse(cron.spec().schedule(), cron.spec().time_zone()) {
+fn is_own(cron: CronJob<'_>, job: Job<'_>) -> bool {
+    job.meta().controller().is_some_and(|owner| owner.uid == cron.meta().uid())
+}
+
+fn with_active(cron: CronJob<'_>, active: Vec<Value>) -> Value {
+    let mut status = cron.status().option().map_or_else(|| json!({}), |status| status.json().clone());
+    CronJobStatusMut::of(&mut status).active().set_json(if active.is_empty() {
+        Value::Null
+    } else {
+        active.into()
+    });
+    status
+}
+
+/// The job of the time that is due is about to be listed.
+fn warn_of_unexpected(cron: CronJob<'_>, jobs: &[Job<'_>], due: Option<String>) -> Vec<Action> {
+    let listed: BTreeSet<&str> = cron.status().active().iter().map(ObjectReference::uid).collect();
+    let unlisted = jobs.iter().filter(|job| !has_ended(**job) && !listed.contains(job.meta().uid()));
+    let names = unlisted.map(|job| job.meta().name()).filter(|name| Some(*name) != due.as_deref());
+    let text = |name| format!("Saw a job that the controller did not create or forgot: {name}");
+    names.map(|name| Action::warning(cron, "UnexpectedJob", text(name))).collect()
+}
+
+/// The next step for a time that is due: make room for its job, create it, list it.
+fn start(cache: &Cache, cron: CronJob<'_>, at_s: i64, schedule: &Schedule, plan: &mut Plan) {
+    let (namespace, name, active) = (cron.meta().namespace(), job_name(cron, at_s), cron.status().active());
+    if active.iter().any(|listed| listed.name() == name) {
+        return;
+    }
+    match (cron.spec().concurrency_policy(), cache.get::<Job>(namespace, &name)) {
+        ("Forbid", _) if !active.is_empty() => {
+            // The job is created later if the running one ends before the next time.
+            let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
+            plan.push(Action::event(cron, "JobAlreadyActive", why.to_owned()));
+        }
+        ("Replace", _) if !active.is_empty() => {
+            let running = active.iter().filter_map(|listed| cache.get::<Job>(namespace, listed.name()));
+            plan.actions.extend(running.map(|job| delete(cron, job)));
+            plan.set_status(cron, with_active(cron, Vec::new()));
+        }
+        (_, None) => plan.push(create(cron, &name, at_s, schedule)),
+        (_, Some(job)) if is_own(cron, job) => {
+            let reference = json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": namespace, "name": name,
+                                   "uid": job.meta().uid(), "resourceVersion": job.meta().resource_version()});
+            let mut status = with_active(cron, [active.as_slice(), &[reference]].concat());
+            CronJobStatusMut::of(&mut status).last_schedule_time().set(time::format_s(at_s));
+            plan.set_status(cron, status);
+        }
+        (_, Some(_)) => {}
+    }
+}
+
+/// The latest time that has passed and is not in the status, with the schedule. Also sets the timer.
+fn due(
+    context: &Context<'_>,
+    cron: CronJob<'_>,
+    rescheduled_s: Option<i64>,
+    plan: &mut Plan,
+) -> Option<(i64, Schedule)> {
+    let (now_s, text) = (context.now.wall_s, cron.spec().schedule());
+    if text.contains("TZ") {
+        let text = format!(
+            "CRON_TZ or TZ used in schedule {text:?} is not officially supported, see \
+             https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details"
+        );
+        plan.push(Action::warning(cron, "UnsupportedSchedule", text));
+    }
+    let schedule = match Schedule::parse(text, cron.spec().time_zone()) {
         Ok(schedule) => schedule,
         Err(why) => {
-            let text = format!("unparseable schedule: {:?} : {why}", cron.spec().schedule());
-            plan.push(Action::warning(cron, "UnparseableCronJobSchedule", text));
+            plan.push(Action::warning(
+                cron,
+                "UnparseableSchedule",
+                format!("unparseable schedule: {text:?} : {why}"),
+            ));
             return None;
         }
     };
-    match schedule.next(now_s) {
-        Some(next_s) => plan.wake_in_s((next_s - now_s).min(SLEEP_S_MAX)),
-        None if context.is_fresh(cron) => {
-            let why = "time difference between two schedules is less than 1 second";
-            let text = format!("invalid schedule: {} : {why}", cron.spec().schedule());
-            plan.push(Action::warning(cron, "InvalidSchedule", text));
-        }
-        None => {}
-    }
+    let Some(next_s) = schedule.next(now_s) else {
+        let why = "time difference between two schedules is less than 1 second";
+        plan.push(Action::warning(cron, "InvalidSchedule", format!("invalid schedule: {text} : {why}")));
+        return None;
+    };
+    plan.wake_in_s((next_s - now_s).min(SLEEP_S_MAX));
     let created_s = cron.object_meta().creation_timestamp().unix_s().unwrap_or(now_s);
-    let mut since_s = cron.status().last_schedule_time().unix_s().unwrap_or(created_s);
+    let last_s = cron.status().last_schedule_time().unix_s().unwrap_or(created_s);
+    let latest_s = schedule.latest(last_s.max(rescheduled_s.unwrap_or(last_s)), now_s)?;
+    // A job that was created in time is listed even if the deadline has passed since.
+    let job = context.cache.get::<Job>(cron.meta().namespace(), &job_name(cron, latest_s));
+    let started_s =
+        job.and_then(|job| job.object_meta().creation_timestamp().unix_s()).map_or(now_s, |at_s| at_s - 1);
     let deadline_s = cron.spec().starting_deadline_seconds();
-    if let Some(deadline_s) = deadline_s {
-        since_s = since_s.max(now_s - deadline_s);
-    }
-    let latest_s = schedule.latest(since_s, now_s)?;
-    if schedule.has_more_than(MISSED_MAX, since_s, now_s) {
+    let since_s = deadline_s.map_or(last_s, |deadline_s| last_s.max(started_s.saturating_sub(deadline_s)));
+    // Upstream estimates the number of missed times from the first two.
+    let first_s = schedule.next(since_s).filter(|first_s| *first_s <= latest_s)?;
+    if schedule.next(first_s).is_some_and(|second_s| (now_s - first_s) / (second_s - first_s) >= MISSED_MAX) {
         let why =
             "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         plan.push(Action::warning(cron, "TooManyMissedTimes", why.to_owned()));
@@ -173,49 +248,18 @@ fn create(cron: CronJob<'_>, name: &str, at_s: i64, schedule: &Schedule) -> Acti
     })
 }
 
-/// Deletes the oldest finished jobs beyond the limits.
-fn clean_up(cron: CronJob<'_>, ended: &[Job<'_>]) -> Vec<Action> {
-    let mut actions = Vec::new();
+/// The oldest finished jobs beyond the limits.
+fn surplus<'a>(cron: CronJob<'_>, jobs: &[Job<'a>]) -> Vec<Job<'a>> {
+    let mut surplus = Vec::new();
     for (kind, limit) in [
         ("Complete", cron.spec().successful_jobs_history_limit()),
         ("Failed", cron.spec().failed_jobs_history_limit()),
     ] {
         let Some(limit) = limit else { continue };
-        let mut jobs: Vec<Job<'_>> =
-            ended.iter().copied().filter(|job| job.is_true(kind) && !job.is_terminating()).collect();
-        jobs.sort_by_key(|job| {
-            (job.status().start_time().unix_s().unwrap_or(i64::MAX), job.meta().name().to_owned())
-        });
-        let surplus = jobs.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-        actions.extend(jobs.into_iter().take(surplus).map(|job| delete(cron, job)));
+        let mut ended: Vec<Job<'_>> = jobs.iter().copied().filter(|job| job.is_true(kind)).collect();
+        ended.sort_by_key(|job| (job.status().start_time().unix_s().unwrap_or(i64::MAX), job.meta().name()));
+        ended.truncate(ended.len().saturating_sub(usize::try_from(limit).unwrap_or(0)));
+        surplus.extend(ended.into_iter().filter(|job| !job.is_terminating()));
     }
-    actions
-}
-
-fn status(cron: CronJob<'_>, active: &[Job<'_>], ended: &[Job<'_>], last_s: Option<i64>) -> Value {
-    let reference = |job: &Job<'_>| {
-        let meta = job.meta();
-        json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace(), "name": meta.name(),
-               "uid": meta.uid(), "resourceVersion": meta.resource_version()})
-    };
-    let mut status = json!({});
-    let mut fields = CronJobStatusMut::of(&mut status);
-    if !active.is_empty() {
-        // Keeps the version with which the job was listed. Otherwise every change of a job would change its cron job.
-        let known = |job: &Job<'_>| {
-            let mut all = cron.status().active().iter();
-            all.find(|known| known.uid() == job.meta().uid()).map(|known| known.json().clone())
-        };
-        fields
-            .active()
-            .set_json(active.iter().map(|job| known(job).unwrap_or_else(|| reference(job))).collect());
-    }
-    if let Some(last_s) = last_s {
-        fields.last_schedule_time().set(time::format_s(last_s));
-    }
-    let succeeded = ended.iter().filter_map(|job| job.status().completion_time().unix_s());
-    if let Some(success_s) = succeeded.chain(cron.status().last_successful_time().unix_s()).max() {
-        fields.last_successful_time().set(time::format_s(success_s));
-    }
-    status
+    surplus
 }

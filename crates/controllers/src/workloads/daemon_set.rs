@@ -1,9 +1,10 @@
 //! DaemonSets: one pod on every node that the template allows.
 //!
 //! Source of rules and texts: upstream's `pkg/controller/daemon`. Not here: replacing pods of older templates
-//! (daemon_set/update.rs).
+//! (daemon_set/update.rs), repairing and deleting revisions (daemon_set/revisions.rs).
 
 mod backoff;
+mod revisions;
 mod update;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use backoff::FailedPodsBackoff;
 
 /// Pods created or deleted by one plan.
 const BURST_MAX: usize = 250;
+const POD_GENERATION: &str = "pod-template-generation";
 
 #[derive(Default)]
 pub(crate) struct DaemonSetController {
@@ -39,18 +41,18 @@ impl Controller for DaemonSetController {
     }
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        if let Some(pod) = change.of::<Pod>().filter(|pod| pod.new.is_none()) {
-            self.backoff.pod_deleted(pod.latest, change.at_ms);
+        // A pod that has failed is gone at once, unless a finalizer keeps it.
+        let is_kept = |pod: Pod<'_>| pod.meta().finalizers().next().is_some();
+        if let Some(pod) = change.of::<Pod>().filter(|pod| pod.latest.status().phase() == "Failed")
+            && pod.new.map_or(!is_kept(pod.latest), |new| is_kept(new) && pod.differs(Pod::is_terminating))
+            && let Some(owner) = pod.old.and_then(|old| old.meta().controller())
+            && let Some(set) = cache.get::<DaemonSet>(change.meta().namespace(), owner.name)
+        {
+            self.backoff.failed_pod_deleted(set, node_of(pod.latest), change.at_ms);
         }
         match change.of::<Node>() {
             Some(node)
-                if node.differs(|node| {
-                    (
-                        node.object_meta().labels().json(),
-                        node.spec().taints().json(),
-                        node.spec().unschedulable(),
-                    )
-                }) =>
+                if node.differs(|node| (node.object_meta().labels().json(), node.spec().taints().json())) =>
             {
                 keys.extend(cache.all::<DaemonSet>().map(DaemonSet::key));
             }
@@ -76,10 +78,6 @@ impl<'a> history::Revisioned<'a> for DaemonSet<'a> {
         self.spec().template()
     }
 
-    fn revision_history_limit(self) -> Option<i64> {
-        self.spec().revision_history_limit()
-    }
-
     fn collision_count(self) -> i64 {
         self.status().collision_count().unwrap_or(0)
     }
@@ -97,8 +95,8 @@ struct SetState<'a> {
     revisions: &'a Revisions<'a>,
     /// Nodes that exist, by name.
     nodes: BTreeMap<&'a str, NodeState<'a>>,
-    /// Unbound pods for nodes that do not exist. Bound ones are left to nodes/pod_gc.rs, because the node may return.
-    stray: Vec<Pod<'a>>,
+    /// By node: the pods for nodes that do not exist.
+    stray: BTreeMap<&'a str, Vec<Pod<'a>>>,
     now: Now,
 }
 
@@ -107,19 +105,34 @@ struct NodeState<'a> {
     should_run: bool,
     /// An existing pod may stay on this node.
     may_continue: bool,
+    /// Bound ones first, then the oldest.
     pods: Vec<Pod<'a>>,
+}
+
+/// The nodes that get a new pod, and the pods that are deleted.
+#[derive(Default)]
+struct Changes<'a> {
+    nodes: Vec<&'a str>,
+    pods: Vec<Pod<'a>>,
+}
+
+impl Changes<'_> {
+    fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && self.pods.is_empty()
+    }
 }
 
 fn plan(backoff: &FailedPodsBackoff, context: &Context<'_>, key: &Key) -> Plan {
     let cache = context.cache;
-    let Some(set) = cache.get::<DaemonSet>(&key.namespace, &key.name) else { return Plan::default() };
+    let set = cache.get::<DaemonSet>(&key.namespace, &key.name).filter(|set| !set.is_terminating());
+    let Some(set) = set else { return Plan::default() };
     let dependents = controller_ref::dependents::<Pod, _>(cache, set);
     if !dependents.actions.is_empty() {
         return dependents.actions.into();
     }
-    let revisions = match history::sync(cache, set) {
+    let mut members = dependents.members;
+    let revisions = match revisions::sync(cache, set, &members) {
         Ok(revisions) => revisions,
-        Err(_) if set.is_terminating() => return Plan::default(),
         Err(actions) => return actions.into(),
     };
     let template = set.spec().template().spec();
@@ -128,29 +141,36 @@ fn plan(backoff: &FailedPodsBackoff, context: &Context<'_>, key: &Key) -> Plan {
         let (should_run, may_continue) = node_should_run(template, &selector, &tolerations, node);
         (node.meta().name(), NodeState { should_run, may_continue, pods: Vec::new() })
     });
-    let mut state =
-        SetState { set, revisions: &revisions, nodes: nodes.collect(), stray: Vec::new(), now: context.now };
-    for pod in dependents.members {
+    let mut state = SetState {
+        set,
+        revisions: &revisions,
+        nodes: nodes.collect(),
+        stray: BTreeMap::new(),
+        now: context.now,
+    };
+    members.sort_by_key(|pod| {
+        (pod.spec().node_name().is_empty(), pod.meta().creation_timestamp(), pod.meta().name())
+    });
+    // A pod that has ended does not delay its successor while a finalizer keeps it.
+    for &pod in members.iter().filter(|pod| !(pod.is_finished() && pod.is_terminating())) {
         match state.nodes.get_mut(node_of(pod)) {
             Some(node) => node.pods.push(pod),
-            None if pod.spec().node_name().is_empty() && !node_of(pod).is_empty() => state.stray.push(pod),
-            None => {}
+            None if node_of(pod).is_empty() => {}
+            None => state.stray.entry(node_of(pod)).or_default().push(pod),
         }
     }
     let mut plan = Plan::default();
-    if !set.is_terminating() {
-        state.manage(backoff, &mut plan);
-        if plan.actions.is_empty() {
-            plan.actions = state.update();
-        }
+    let mut changes = state.manage(backoff, &mut plan);
+    if changes.is_empty() {
+        changes = state.update();
     }
-    let is_idle = plan.actions.is_empty();
+    let is_idle = changes.is_empty();
+    plan.actions.extend(changes.nodes.iter().take(BURST_MAX).map(|node| state.create(node)));
+    plan.push_regardless(changes.pods.iter().take(BURST_MAX).map(|pod| state.delete(*pod)).collect());
     plan.set_status_if_idle_or_refused(context.failure, set, || state.status());
     if is_idle {
-        let hashes: Vec<&str> = state.pods().map(hash_of).collect();
-        plan.actions.extend(revisions.clean_up(set, |revision| hashes.contains(&history::hash_of(revision))));
+        plan.actions.extend(revisions::clean_up(set, &revisions, &members));
     }
-
     if let Some(seconds) =
         pods::next_available_in_s(state.pods(), set.spec().min_ready_seconds(), context.now)
     {
@@ -176,8 +196,12 @@ fn node_of(pod: Pod<'_>) -> &str {
         .required_during_scheduling_ignored_during_execution()
         .node_selector_terms();
     let fields = terms.iter().flat_map(|term| term.match_fields());
-    let mut names = fields.filter(|field| field.key() == "metadata.name");
-    names.next().and_then(|field| field.values().first()).unwrap_or_default()
+    let mut names = fields.filter(|field| field.key() == "metadata.name" && field.operator() == "In");
+    names
+        .next()
+        .filter(|field| field.values().len() == 1)
+        .and_then(|field| field.values().first())
+        .unwrap_or_default()
 }
 
 /// Daemon pods stay on nodes with problems, and are created on nodes that are not ready yet.
@@ -195,7 +219,15 @@ fn tolerations(template: PodSpec<'_>) -> Vec<Value> {
     for (taint, effect) in taints.into_iter().chain(network) {
         let toleration =
             json!({"key": format!("node.kubernetes.io/{taint}"), "operator": "Exists", "effect": effect});
-        if !all.contains(&toleration) {
+        let identity =
+            |known: Toleration<'_>| [known.key(), known.operator(), known.value(), known.effect()].join(" ");
+        let wanted = identity(Toleration::of(&toleration));
+        let mut is_listed = false;
+        // The template's own would lose its effect after `tolerationSeconds`.
+        for known in all.iter_mut().filter(|known| identity(Toleration::of(known)) == wanted) {
+            (*known, is_listed) = (toleration.clone(), true);
+        }
+        if !is_listed {
             all.push(toleration);
         }
     }
@@ -229,6 +261,12 @@ impl<'a> SetState<'a> {
     }
 
     fn is_updated(&self, pod: Pod<'_>) -> bool {
+        let generation = self.template_generation();
+        self.has_latest_hash(pod)
+            || generation.is_some() && pod.meta().label(POD_GENERATION) == generation.as_deref()
+    }
+
+    fn has_latest_hash(&self, pod: Pod<'_>) -> bool {
         hash_of(pod) == history::hash_of(self.revisions.latest)
     }
 
@@ -240,62 +278,60 @@ impl<'a> SetState<'a> {
         Action::delete(pod).reported(Report::deletes(self.set, "pod"))
     }
 
-    /// Creates missing pods and deletes superfluous ones.
-    fn manage(&self, backoff: &FailedPodsBackoff, plan: &mut Plan) {
-        let (mut events, mut creates, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
-        deletes.extend(self.stray.iter().filter(|pod| !pod.is_terminating()).map(|pod| self.delete(*pod)));
+    /// Finds missing pods and superfluous ones. The plan gets events and timers.
+    fn manage(&self, backoff: &FailedPodsBackoff, plan: &mut Plan) -> Changes<'a> {
+        let mut changes = Changes::default();
+        // Bound ones are left to nodes/pod_gc.rs, because the node may return.
+        let unbound = self.stray.values().flatten().filter(|pod| pod.spec().node_name().is_empty());
+        changes.pods.extend(unbound.filter(|pod| !pod.is_terminating()));
         for (name, node) in &self.nodes {
-            let living: Vec<Pod<'_>> =
-                node.pods.iter().copied().filter(|pod| !pod.is_terminating()).collect();
+            let living = node.pods.iter().copied().filter(|pod| !pod.is_terminating());
             if !node.may_continue {
-                deletes.extend(living.into_iter().map(|pod| self.delete(pod)));
+                changes.pods.extend(living);
                 continue;
             }
-            let (finished, mut running): (Vec<_>, Vec<_>) =
-                living.into_iter().partition(|pod| pod.is_finished());
+            let (finished, running): (Vec<_>, Vec<_>) = living.partition(|pod| pod.is_finished());
             for pod in finished {
-                let left_ms = backoff.kept_until_ms(pod).saturating_sub(self.now.ms);
-                if left_ms > 0 {
+                let left_ms = backoff.kept_until_ms(self.set, name).saturating_sub(self.now.ms);
+                if pod.status().phase() == "Failed" && left_ms > 0 {
                     plan.wake_in_ms(left_ms);
-                    continue;
+                } else if changes.pods.len() < BURST_MAX {
+                    plan.push(self.report_end(pod, name));
+                    changes.pods.push(pod);
                 }
-                let (reason, how) = match pod.status().phase() {
-                    "Failed" => ("FailedDaemonPod", "failed"),
-                    _ => ("SucceededDaemonPod", "succeeded"),
-                };
-                let meta = pod.meta();
-                let text = format!(
-                    "Found {how} daemon pod {}/{} on node {name}, will try to {} it",
-                    meta.namespace(),
-                    meta.name(),
-                    if how == "failed" { "kill" } else { "delete" }
-                );
-                events.push(Action::warning(self.set, reason, text));
-                deletes.push(self.delete(pod));
             }
-            // A bound pod is kept before an older unbound one.
-            running.sort_by_key(|pod| {
-                (pod.spec().node_name().is_empty(), pod.meta().creation_timestamp().to_owned())
-            });
-            if running.len() > 1 {
-                deletes.extend(self.surplus(&running).into_iter().map(|pod| self.delete(pod)));
-            }
-            if node.should_run && node.pods.is_empty() {
-                creates.push(self.create(name));
+            changes.pods.extend(self.surplus(&running));
+            // With a surge, a pod that is terminating does not delay its successor.
+            if node.should_run && (node.pods.is_empty() || running.is_empty() && self.surges()) {
+                changes.nodes.push(name);
             }
         }
-        events.truncate(BURST_MAX);
-        creates.truncate(BURST_MAX);
-        deletes.truncate(BURST_MAX);
-        plan.actions = events.into_iter().chain(creates).chain(deletes).collect();
+        changes
+    }
+
+    fn report_end(&self, pod: Pod<'_>, node: &str) -> Action {
+        let what = format!("daemon pod {}/{} on node {node}", pod.meta().namespace(), pod.meta().name());
+        match pod.status().phase() {
+            "Failed" => Action::warning(
+                self.set,
+                "FailedDaemonPod",
+                format!("Found failed {what}, will try to kill it"),
+            ),
+            _ => Action::event(
+                self.set,
+                "SucceededDaemonPod",
+                format!("Found succeeded {what}, will try to delete it"),
+            ),
+        }
     }
 
     /// A pod for one node, to which the scheduler will bind it.
     fn create(&self, node: &str) -> Action {
         let mut pod = pod_template::new_pod(self.set.spec().template(), self.set);
-        meta::of_mut(&mut pod)
-            .set_label(history::OF_POD, history::hash_of(self.revisions.latest))
-            .set_label("pod-template-generation", &self.template_generation());
+        meta::of_mut(&mut pod).set_label(history::OF_POD, history::hash_of(self.revisions.latest));
+        if let Some(generation) = self.template_generation() {
+            meta::of_mut(&mut pod).set_label(POD_GENERATION, &generation);
+        }
         let mut new = PodMut::of(&mut pod);
         new.spec().tolerations().set_json(tolerations(self.set.spec().template().spec()).into());
         let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
@@ -308,9 +344,9 @@ impl<'a> SetState<'a> {
         Action::create(Kind::Pod, pod).reported(Report::creates(self.set, "pod"))
     }
 
-    fn template_generation(&self) -> String {
-        let annotation = self.set.meta().annotation("deprecated.daemonset.template.generation");
-        annotation.unwrap_or("1").to_owned()
+    fn template_generation(&self) -> Option<String> {
+        let annotation = self.set.meta().annotation("deprecated.daemonset.template.generation")?;
+        annotation.parse::<i64>().ok().map(|generation| generation.to_string())
     }
 
     fn status(&self) -> Value {
@@ -322,10 +358,7 @@ impl<'a> SetState<'a> {
                 continue;
             }
             desired += 1;
-            // The oldest pod determines the state of the node.
-            let Some(pod) = node.pods.iter().min_by_key(|pod| pod.meta().creation_timestamp()) else {
-                continue;
-            };
+            let Some(pod) = node.pods.first() else { continue };
             scheduled += 1;
             ready += i64::from(pod.is_ready());
             available += i64::from(self.is_available(*pod));

@@ -4,9 +4,10 @@
 //! the limits of surplus and missing pods always hold. Source of rules, reasons and texts: upstream's
 //! `pkg/controller/deployment`.
 //! Not here: sizes (deployment/rollout.rs), revisions and annotations (deployment/history.rs), the status
-//! (deployment/status.rs).
+//! (deployment/status.rs), rollbacks that an annotation asks for (deployment/rollback.rs).
 
 mod history;
+mod rollback;
 mod rollout;
 mod status;
 
@@ -125,53 +126,66 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         return dependents.actions.into();
     }
     let rollout = Rollout::new(deployment, dependents.members);
+    let bookkeeping = status::note_pause(context.now, &rollout)
+        .or_else(|| history::sync_annotations(&rollout, rollout.current?))
+        .or_else(|| status::note_current_set(context.now, &rollout));
+    if let Some(action) = bookkeeping {
+        return action.into();
+    }
     let mut plan = Plan::default();
     if deployment.is_terminating() {
         status::sync(&mut plan, context.now, &rollout, false);
         return plan;
     }
-    if let Some(update) = rollout.current.and_then(|set| history::sync_annotations(&rollout, set)) {
-        plan.push(update);
-        return plan;
-    }
-    let scaled = rollout.is_paused() || rollout::was_scaled(&rollout);
-    plan.actions = match scaled {
-        true => rollout::scale(&rollout),
-        false if is_recreated(deployment) => recreate(context, &rollout),
-        false => match rollout.current {
-            Some(current) => rollout::step(&rollout, current),
-            None => create(context, &rollout),
+    let rollback = rollback::wanted_revision(deployment);
+    let scaled = rollout.is_paused() || rollback.is_none() && rollout::was_scaled(&rollout);
+    let waits = !scaled && is_recreated(deployment) && rollout.old.iter().any(|set| has_pods(cache, *set));
+    plan.actions = match (rollout.current, rollback) {
+        _ if scaled => rollout::scale(&rollout),
+        (Some(_), Some(revision)) => rollback::roll_back(&rollout, revision),
+        // `Recreate` creates no new pod before the last old one has ended.
+        (_, None) if waits => rollout::stop_old_sets(&rollout),
+        (Some(current), None) if is_recreated(deployment) => {
+            rollout::resize(&rollout, current, rollout.replicas)
+        }
+        (Some(current), None) => match rollout::grow(&rollout, current) {
+            growth if !growth.is_empty() => growth,
+            _ => return shrink_old_sets(context, &rollout, current),
         },
+        (None, _) => create(context, &rollout),
     };
     if !plan.actions.is_empty() {
         return plan;
     }
-    if rollout.is_paused() || status::is_complete(&rollout, deployment.status()) {
+    let cleans_up = match scaled {
+        true => rollout.is_paused() && rollback.is_none(),
+        false => !waits && status::is_complete(&rollout, deployment.status()),
+    };
+    if cleans_up {
         plan.actions = history::clean_up(&rollout);
     }
     status::sync(&mut plan, context.now, &rollout, !scaled);
     plan
 }
 
-/// Creates no new pod before the last old one has ended.
-fn recreate(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
-    let active = rollout.old.iter().filter(|set| size(**set) > 0);
-    let actions: Vec<Action> = active.flat_map(|set| rollout::resize(rollout, *set, 0)).collect();
-    let runs = |set: &ReplicaSet<'_>| has_running_pods(context.cache, *set);
-    if !actions.is_empty() || rollout.old.iter().any(runs) {
-        return actions;
+/// The second half of a step of a rolling update. The status is also written while it is refused.
+fn shrink_old_sets(context: &Context<'_>, rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Plan {
+    let (mut plan, shrinking) = (Plan::default(), rollout::shrink(rollout, current));
+    if shrinking.is_empty() && status::is_complete(rollout, rollout.deployment.status()) {
+        plan.actions = history::clean_up(rollout);
     }
-    match rollout.current {
-        Some(current) if size(current) != rollout.replicas => {
-            rollout::resize(rollout, current, rollout.replicas)
-        }
-        Some(_) => Vec::new(),
-        None => create(context, rollout),
+    if shrinking.is_empty() || context.failure.is_some_and(|failure| !failure.conflict) {
+        status::sync(&mut plan, context.now, rollout, true);
     }
+    plan.actions.extend(shrinking);
+    plan
 }
 
-fn has_running_pods(cache: &Cache, set: ReplicaSet<'_>) -> bool {
-    cache.dependents::<Pod>(set.meta()).any(|pod| !pod.is_finished())
+/// Whether a set wants pods, or has some that have not ended.
+fn has_pods(cache: &Cache, set: ReplicaSet<'_>) -> bool {
+    size(set) > 0
+        || set.status().replicas() > 0
+        || cache.dependents::<Pod>(set.meta()).any(|pod| !pod.is_finished())
 }
 
 /// The replica set of the deployment's template.

@@ -1,11 +1,12 @@
 //! PodDisruptionBudgets: how many pods may be evicted now. `kubectl drain` waits for it.
 //!
 //! Source of rules and reasons: upstream's `pkg/controller/disruption`. Not here: using a disruption (the API server's
-//! eviction), workloads of custom kinds (disruption/scale.rs).
+//! eviction), workloads of custom kinds (disruption/scale.rs), what is done to single pods (disruption/pod.rs).
 
+mod pod;
 mod scale;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub(crate) const CONTROLLER: Stateless = Stateless {
         Kind::StatefulSet,
     ],
     affected,
-    plan,
+    plan: |context, key| pod::plan(context, key).unwrap_or_else(|| plan(context, key)),
 };
 
 fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
@@ -49,13 +50,15 @@ fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         keys.push(change.key());
     } else if let Some(pod) = change.of::<Pod>() {
         if pod.differs(|pod| {
-            (pod.object_meta().labels().json(), pod.meta().deletion_timestamp(), pod.conditions().json())
+            let meta = pod.object_meta();
+            (meta.labels().json(), meta.owner_references().json(), pod.is_terminating(), pod.is_ready())
         }) {
             let guards = |budget: &PodDisruptionBudget<'_>| {
                 change.versions().any(|pod| selector(*budget).matches_object(pod))
             };
             keys.extend(budgets().filter(guards).map(|budget| budget.key()));
         }
+        keys.extend(pod.new.and_then(|pod| pod::key(cache, pod)));
     } else if change.old.zip(change.new).is_none_or(|(old, new)| replicas(old) != replicas(new)) {
         keys.extend(budgets().map(|budget| budget.key()));
     }
@@ -76,29 +79,33 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(budget) = cache.get::<PodDisruptionBudget>(&key.namespace, &key.name) else { return plan };
     let selector = selector(budget);
     let pods = cache.pods_matching(&key.namespace, &selector);
-    if context.is_fresh(budget) {
-        plan.actions.extend(warn_about_mistakes(budget, &pods));
-    }
+    plan.actions.extend(warn_about_mistakes(budget, &pods));
     let pods = pods.into_iter().map(|pod| cache.share(pod)).collect();
     let state = BudgetState { budget: cache.share(budget), pods, now: context.now };
-    let (replicas, others) = state.workloads(cache);
-    if others.is_empty() {
-        state.write(&mut plan, Ok(replicas));
-        return plan;
-    }
+    let (replicas, others) = match state.workloads(cache) {
+        Ok((replicas, others)) if !others.is_empty() => (replicas, others),
+        known => {
+            state.write(&mut plan, known.map(|(replicas, _)| replicas));
+            return plan;
+        }
+    };
     if cache.served.resources.is_empty() {
         plan.wake_in_ms(SERVED_MS);
         return plan;
     }
     let served = cache.served.clone();
-    plan.push(Action::live("get the scale of workloads", move |client| async move {
+    plan.push(Action::live_with("get the scale of workloads", move |access| async move {
         let namespace = meta::of(&state.budget).namespace();
-        let found = scale::replicas(&client, &served, namespace, others).await?;
+        let found = scale::replicas(&access.client, &served, namespace, others).await?;
         let mut plan = Plan::default();
-        state.write(&mut plan, found.map(|found| replicas + found.values().sum::<i64>()));
+        state.write(&mut plan, found.map(|found| replicas + found));
         for action in std::mem::take(&mut plan.actions) {
-            if let Action::Update { object, .. } = action {
-                Kind::PodDisruptionBudget.api(&client).update_status(&object).await?;
+            match action {
+                Action::Update { kind, object, .. } => {
+                    drop(kind.api(&access.client).update_status(&object).await?)
+                }
+                Action::Event(event) => event.record(&access.recorder),
+                _ => {}
             }
         }
         Ok(plan.wake_ms.map_or(After::Change, |wake_ms| After::Time(Duration::from_millis(wake_ms))))
@@ -145,34 +152,25 @@ impl BudgetState {
         self.pods.iter().map(|pod| Pod::of(pod))
     }
 
-    /// Replicas of the workloads that control the pods, and the workloads whose replicas only the API server knows.
-    fn workloads(&self, cache: &Cache) -> (i64, BTreeSet<Workload>) {
-        let (mut known, mut others) = (BTreeMap::new(), BTreeSet::new());
-        if !counts_replicas(self.budget()) {
-            return (0, others);
-        }
-        for pod in self.pods() {
+    /// Replicas of the workloads that control the pods, and the workloads whose replicas only the API server knows,
+    /// each with one of its pods.
+    fn workloads(&self, cache: &Cache) -> Result<(i64, BTreeMap<Workload, String>), ScaleError> {
+        let (mut known, mut others) = (BTreeMap::new(), BTreeMap::new());
+        for pod in self.pods().filter(|_| counts_replicas(self.budget())) {
             let Some(reference) = pod.meta().controller() else { continue };
             if !Kind::find(reference.api_version, reference.kind).is_some_and(is_scaled) {
-                others.insert(Workload::of(reference));
+                others.insert(Workload::of(reference), pod.meta().name().to_owned());
                 continue;
             }
-            let mut found = owner(cache, pod.json());
-            if let Some((Kind::ReplicaSet, set)) = found {
-                match meta::of(set).controller() {
-                    // A ReplicaSet of a custom workload, such as an Argo Rollout.
-                    Some(above) if Kind::find(above.api_version, above.kind).is_none() => {
-                        others.insert(Workload::of(above));
-                        continue;
-                    }
-                    _ => found = owner(cache, set).or(found),
-                }
+            let Some((kind, mut workload)) = owner(cache, pod.json()) else {
+                return Err(ScaleError::NoController(pod.meta().name().to_owned()));
+            };
+            if let (Kind::ReplicaSet, Some((Kind::Deployment, deployment))) = (kind, owner(cache, workload)) {
+                workload = deployment;
             }
-            if let Some((_, workload)) = found {
-                known.insert(meta::of(workload).uid(), replicas(workload).unwrap_or(1));
-            }
+            known.insert(meta::of(workload).uid(), replicas(workload).unwrap_or(1));
         }
-        (known.values().sum(), others)
+        Ok((known.values().sum(), others))
     }
 
     /// The expected number of pods, and how many of them must be healthy.
@@ -184,7 +182,7 @@ impl BudgetState {
         if least.string().is_some() {
             return (replicas, scaled_value(least, replicas, true));
         }
-        (to_i64(self.pods.len()), least.int().unwrap_or(1))
+        least.int().map_or((0, 0), |least| (to_i64(self.pods.len()), least))
     }
 
     /// Adds the status to the plan. If the number of replicas is unknown, no pod may be evicted, and the status
@@ -202,6 +200,8 @@ impl BudgetState {
         let replicas = match replicas {
             Ok(replicas) => replicas,
             Err(why) => {
+                let text = format!("Failed to calculate the number of expected pods: {why}");
+                plan.push(Action::warning(budget, "CalculateExpectedPodCountFailed", text));
                 add("False", "SyncFailed", &why.to_string(), budget.status().observed_generation());
                 let mut status = budget.status().json().clone();
                 PodDisruptionBudgetStatusMut::of(&mut status).disruptions_allowed().set(0);
@@ -210,10 +210,7 @@ impl BudgetState {
             }
         };
         let (expected, desired) = self.expectation(replicas);
-        let disrupted = disrupted(budget, &self.pods().collect::<Vec<_>>(), self.now.wall_s);
-        if !disrupted.is_empty() {
-            plan.wake_in_s(EVICTION_S_MAX);
-        }
+        let disrupted = self.disrupted(plan);
         let is_healthy = |pod: &Pod<'_>| {
             pod.is_ready() && !pod.is_terminating() && !disrupted.contains_key(pod.meta().name())
         };
@@ -232,6 +229,30 @@ impl BudgetState {
         }
         plan.set_status(budget, status);
     }
+
+    /// Pods that may be evicted but still exist. The plan gets a timer for these, and a warning for those whose time is
+    /// over.
+    fn disrupted(&self, plan: &mut Plan) -> BTreeMap<&str, &Value> {
+        let mut disrupted = BTreeMap::new();
+        for pod in self.pods().filter(|pod| !pod.is_terminating()) {
+            let Some(since) = self.budget().status().disrupted_pods().get(pod.meta().name()) else {
+                continue;
+            };
+            let left_s = since.unix_s().unwrap_or(0) + EVICTION_S_MAX - self.now.wall_s;
+            if left_s > 0 {
+                plan.wake_in_s(left_s);
+                disrupted.insert(pod.meta().name(), since.json());
+            } else {
+                // Upstream's text has the namespace in place of the budget's name.
+                let text = format!(
+                    "Pod was expected by PDB {0}/{0} to be deleted but it wasn't",
+                    pod.meta().namespace()
+                );
+                plan.push(Action::warning(pod, "NotDeleted", text));
+            }
+        }
+        disrupted
+    }
 }
 
 /// Kinds whose replicas are in the cache.
@@ -246,15 +267,6 @@ fn owner<'a>(cache: &'a Cache, object: &Value) -> Option<(Kind, &'a Value)> {
         .get_json(kind, &Key::new(meta::of(object).namespace(), reference.name))
         .filter(|_| is_scaled(kind))?;
     (meta::of(found).uid() == reference.uid).then_some((kind, &**found))
-}
-
-/// Pods that may be evicted but still exist.
-fn disrupted(budget: PodDisruptionBudget<'_>, pods: &[Pod<'_>], now_s: i64) -> BTreeMap<String, Value> {
-    let pending = budget.status().disrupted_pods().iter().filter(|(name, since)| {
-        since.unix_s().unwrap_or(0) + EVICTION_S_MAX > now_s
-            && pods.iter().any(|pod| pod.meta().name() == *name && !pod.is_terminating())
-    });
-    pending.map(|(name, since)| (name.to_owned(), since.json().clone())).collect()
 }
 
 #[cfg(test)]
@@ -288,11 +300,11 @@ mod tests {
         let owner = json!({"apiVersion": "example.com/v1", "kind": "Foo", "name": "f", "uid": "u", "controller": true});
         let pod = Arc::new(json!({"metadata": {"name": "p", "ownerReferences": [owner]}}));
         let state = BudgetState { budget: Arc::new(budget), pods: vec![pod], now: Now::default() };
-        let (replicas, others) = state.workloads(&Cache::default());
-        assert_eq!((replicas, others.into_iter().next().unwrap().kind.as_str()), (0, "Foo"));
+        let (replicas, others) = state.workloads(&Cache::default()).unwrap();
+        assert_eq!((replicas, others.into_keys().next().unwrap().kind.as_str()), (0, "Foo"));
         let mut plan = Plan::default();
         state.write(&mut plan, Err(ScaleError::NoScale("foos.example.com".to_owned())));
-        let [Action::Update { object, .. }] = &plan.actions[..] else { panic!("{plan:?}") };
+        let [Action::Event(_), Action::Update { object, .. }] = &plan.actions[..] else { panic!("{plan:?}") };
         assert_eq!(object["status"]["disruptionsAllowed"], 0);
         assert_eq!(
             PodDisruptionBudget::of(object).condition("DisruptionAllowed").unwrap().reason(),

@@ -24,24 +24,24 @@ pub(super) const OF_POD: &str = "controller-revision-hash";
 pub(super) trait Revisioned<'a>: controller_ref::Owner<'a> {
     fn template(self) -> PodTemplateSpec<'a>;
 
-    fn revision_history_limit(self) -> Option<i64>;
-
     fn collision_count(self) -> i64;
 
     fn with_collision_count(self, count: i64) -> Value;
 }
 
-/// The revisions of one workload, oldest first.
+/// The revisions of one workload, in the order of their numbers.
 pub(super) struct Revisions<'a> {
     pub(super) all: Vec<ControllerRevision<'a>>,
     /// The revision of the current template.
     pub(super) latest: ControllerRevision<'a>,
 }
 
-/// The patch with which `kubectl rollout undo` restores the template.
+/// The patch with which `kubectl rollout undo` restores the template. kubectl and kube-controller-manager compare it
+/// byte by byte with their own, whose keys are sorted.
 fn data(template: PodTemplateSpec<'_>) -> Value {
     let mut template = template.json().clone();
     template["$patch"] = json!("replace");
+    template.sort_all_objects();
     json!({"spec": {"template": template}})
 }
 
@@ -59,35 +59,55 @@ pub(super) fn hash_of(revision: ControllerRevision<'_>) -> &str {
     meta.label(HASH).or_else(|| meta.label(OF_POD)).unwrap_or_default()
 }
 
-/// The revisions of a workload, or the actions that are needed first.
-pub(super) fn sync<'a>(cache: &'a Cache, owner: impl Revisioned<'a>) -> Result<Revisions<'a>, Vec<Action>> {
+pub(super) fn has_template<'a>(revision: ControllerRevision<'_>, owner: impl Revisioned<'a>) -> bool {
+    find_template(&[template(revision)], owner.template().json(), Quantities::ByText).is_some()
+}
+
+/// The revisions of a workload in the order of their numbers, or the adoptions and releases that are needed first.
+pub(super) fn claim<'a>(
+    cache: &'a Cache,
+    owner: impl Revisioned<'a>,
+) -> Result<Vec<ControllerRevision<'a>>, Vec<Action>> {
     let dependents = controller_ref::dependents::<ControllerRevision, _>(cache, owner);
     if !dependents.actions.is_empty() {
         return Err(dependents.actions);
     }
     let mut all = dependents.members;
-    all.sort_by_key(|revision| (revision.revision(), revision.meta().name().to_owned()));
-    let templates: Vec<Value> = all.iter().map(|&revision| template(revision)).collect();
-    let next = all.last().map_or(0, |last| last.revision()) + 1;
-    match find_template(&templates, owner.template().json(), Quantities::ByText) {
-        Some(position) if position + 1 == all.len() => Ok(Revisions { latest: all[position], all }),
-        Some(position) => {
-            let mut again = all[position].to_json();
-            ControllerRevisionMut::of(&mut again).revision().set(next);
-            Err(vec![Action::update(Kind::ControllerRevision, again)])
-        }
-        None => Err(vec![create(cache, owner, next)]),
-    }
+    all.sort_by_key(|revision| {
+        (revision.revision(), revision.meta().creation_timestamp(), revision.meta().name())
+    });
+    Ok(all)
 }
 
-fn create<'a, O: Revisioned<'a>>(cache: &Cache, owner: O, number: i64) -> Action {
+/// Finds the revision of the current template among the claimed ones, or returns the action that is needed first.
+pub(super) fn sync<'a, O: Revisioned<'a>>(
+    cache: &'a Cache,
+    owner: O,
+    all: Vec<ControllerRevision<'a>>,
+) -> Result<Revisions<'a>, Vec<Action>> {
+    let templates: Vec<Value> = all.iter().map(|&revision| template(revision)).collect();
+    let next = all.last().map_or(0, |last| last.revision()) + 1;
+    if let Some(position) = find_template(&templates, owner.template().json(), Quantities::ByText) {
+        if position + 1 == all.len() {
+            return Ok(Revisions { latest: all[position], all });
+        }
+        let mut again = all[position].to_json();
+        ControllerRevisionMut::of(&mut again).revision().set(next);
+        return Err(vec![Action::update(Kind::ControllerRevision, again)]);
+    }
     let (data, collisions) = (data(owner.template()), owner.collision_count());
     let hash = hash::of(&data, collisions);
     let name = format!("{}-{hash}", owner.meta().name());
-    if cache.get::<ControllerRevision>(owner.meta().namespace(), &name).is_some() {
-        return Action::status(O::KIND, owner.with_collision_count(collisions + 1));
+    match cache.get::<ControllerRevision>(owner.meta().namespace(), &name) {
+        // It has lost its labels or has another owner. A new hash would replace the pods.
+        Some(latest) if has_template(latest, owner) => Ok(Revisions { all, latest }),
+        Some(_) => Err(vec![Action::status(O::KIND, owner.with_collision_count(collisions + 1))]),
+        None => Err(vec![create(owner, &name, hash, data, next)]),
     }
-    let mut revision = owner.new_dependent(Kind::ControllerRevision, &name);
+}
+
+fn create<'a, O: Revisioned<'a>>(owner: O, name: &str, hash: String, data: Value, number: i64) -> Action {
+    let mut revision = owner.new_dependent(Kind::ControllerRevision, name);
     let mut metadata = object_meta_mut(&mut revision);
     metadata.labels().set_json(object_meta(owner.template().json()).labels().json().clone());
     metadata.labels().insert(if O::KIND == Kind::DaemonSet { OF_POD } else { HASH }, hash);
@@ -95,19 +115,4 @@ fn create<'a, O: Revisioned<'a>>(cache: &Cache, owner: O, number: i64) -> Action
     ControllerRevisionMut::of(&mut revision).data().set(data);
     ControllerRevisionMut::of(&mut revision).revision().set(number);
     Action::create(Kind::ControllerRevision, revision)
-}
-
-impl<'a> Revisions<'a> {
-    /// Deletes the oldest revisions beyond the owner's limit, except those that `is_used`.
-    pub(super) fn clean_up(
-        &self,
-        owner: impl Revisioned<'a>,
-        is_used: impl Fn(ControllerRevision<'a>) -> bool,
-    ) -> Vec<Action> {
-        let limit = usize::try_from(owner.revision_history_limit().unwrap_or(10)).unwrap_or(0);
-        let is_unused = |revision: &ControllerRevision<'a>| !revision.is(self.latest) && !is_used(*revision);
-        let unused: Vec<_> = self.all.iter().copied().filter(is_unused).collect();
-        let surplus = unused.len().saturating_sub(limit);
-        unused.into_iter().take(surplus).map(Action::delete).collect()
-    }
 }

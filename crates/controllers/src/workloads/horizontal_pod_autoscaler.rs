@@ -248,8 +248,10 @@ impl Evaluation {
                     "SuccessfulRescale",
                     format!("New size: {wanted}; reason: {why}"),
                 );
-                self.histories
-                    .edit(&self.key, |history| history.record_change(self.now.ms, wanted - current));
+                if scaler.spec().behavior().is_set() {
+                    self.histories
+                        .edit(&self.key, |history| history.record_change(self.now.ms, wanted - current));
+                }
                 status.last_scale_time().set(self.now.text());
             }
             Err(error) if error.status().is_some() => {
@@ -337,7 +339,7 @@ impl Evaluation {
             match reader.of(metric).await {
                 Ok((replicas, name, state)) => {
                     current_metrics.push(state);
-                    if best.as_ref().is_none_or(|best| replicas > best.replicas) {
+                    if best.as_ref().is_none_or(|best| best.replicas == 0 || replicas > best.replicas) {
                         best = Some(Recommendation { replicas, metric: name });
                     }
                 }

@@ -1,17 +1,22 @@
 //! When pods become available, and the order in which they are deleted.
 
-use apimachinery::views::corev1::Pod;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use apimachinery::views::corev1::{ContainerStatus, Pod};
 use reconciler::prelude::*;
 
-/// The time since which the pod has been ready.
+/// The time since which the pod has been ready. A ready pod may lack it.
 fn ready_since_s(pod: Pod<'_>) -> Option<i64> {
-    let condition = pod.condition("Ready").filter(|condition| condition.status() == "True")?;
-    Some(condition.last_transition_time().unix_s().unwrap_or(0))
+    pod.condition("Ready").filter(|condition| condition.status() == "True")?.last_transition_time().unix_s()
 }
 
 /// Ready for at least `min_ready_s`.
 pub(super) fn is_available(pod: Pod<'_>, min_ready_s: i64, now: Now) -> bool {
-    ready_since_s(pod).is_some_and(|since_s| min_ready_s == 0 || since_s + min_ready_s <= now.wall_s)
+    match min_ready_s {
+        0 => pod.is_ready(),
+        _ => ready_since_s(pod).is_some_and(|since_s| since_s + min_ready_s <= now.wall_s),
+    }
 }
 
 /// Seconds until the next ready pod becomes available.
@@ -24,35 +29,41 @@ pub(super) fn next_available_in_s<'a>(
     waiting.map(|since_s| since_s + min_ready_s - now.wall_s).min()
 }
 
-/// Sorts pods in the order of deletion. `neighbours` returns the number of related pods on a pod's node. Source:
-/// upstream's `ActivePodsWithRanks`.
-pub(super) fn sort_for_deletion(pods: &mut [Pod<'_>], neighbours: impl Fn(Pod<'_>) -> usize) {
-    let cost = |pod: Pod<'_>| -> i64 {
-        let annotation = pod.meta().annotation("controller.kubernetes.io/pod-deletion-cost");
-        annotation.and_then(|text| text.parse().ok()).unwrap_or(0)
-    };
+/// The statuses of init containers that keep running beside the others.
+pub(super) fn sidecar_statuses<'a>(pod: Pod<'a>) -> impl Iterator<Item = ContainerStatus<'a>> {
+    let sidecars =
+        pod.spec().init_containers().iter().filter(|known| known.restart_policy() == Some("Always"));
+    let names: BTreeSet<&str> = sidecars.map(|sidecar| sidecar.name()).collect();
+    pod.status().init_container_statuses().iter().filter(move |status| names.contains(status.name()))
+}
+
+/// Sorts pods in the order of deletion. Of pods in the same state, those with the lowest `worth` go first. Source:
+/// upstream's `ActivePods` and `ActivePodsWithRanks`.
+pub(super) fn sort_for_deletion<W: Ord>(pods: &mut [Pod<'_>], worth: impl Fn(Pod<'_>) -> W) {
     let phase = |pod: Pod<'_>| match pod.status().phase() {
         "Running" => 2,
         "Unknown" => 1,
         _ => 0,
     };
-    let restarts = |pod: Pod<'_>| -> i64 {
-        let statuses = pod.status().container_statuses().iter();
-        statuses.map(|status| status.restart_count()).max().unwrap_or(0)
-    };
     let newest_first = |time_s: Option<i64>| time_s.map_or(i64::MIN, |time_s| -time_s);
     pods.sort_by_cached_key(|&pod| {
+        let restarts = pod.status().container_statuses().iter().map(|status| status.restart_count()).max();
+        let sidecar_restarts = sidecar_statuses(pod).map(|status| status.restart_count()).max();
         (
             !pod.spec().node_name().is_empty(),
             phase(pod),
             pod.is_ready(),
-            cost(pod),
-            std::cmp::Reverse(neighbours(pod)),
+            worth(pod),
             newest_first(ready_since_s(pod)),
-            std::cmp::Reverse(restarts(pod)),
+            Reverse((restarts.unwrap_or(0), sidecar_restarts.unwrap_or(0))),
             newest_first(pod.object_meta().creation_timestamp().unix_s()),
         )
     });
+}
+
+pub(super) fn deletion_cost(pod: Pod<'_>) -> i32 {
+    let annotation = pod.meta().annotation("controller.kubernetes.io/pod-deletion-cost");
+    annotation.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -81,7 +92,7 @@ mod tests {
             pod("pending", "", false, "0", early),
         ];
         let mut pods = pods.each_ref().map(Pod::of);
-        sort_for_deletion(&mut pods, |_| 0);
+        sort_for_deletion(&mut pods, deletion_cost);
         let names: Vec<&str> = pods.iter().map(|pod| pod.meta().name()).collect();
         assert_eq!(names, ["pending", "unready", "new", "old", "dear"]);
     }

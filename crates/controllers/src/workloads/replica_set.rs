@@ -2,6 +2,7 @@
 //!
 //! Source of rules, reasons and texts: upstream's `pkg/controller/replicaset`.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use apimachinery::Value;
@@ -42,11 +43,27 @@ impl<'a> controller_ref::Owner<'a> for ReplicaSet<'a> {
     fn selector(self) -> Option<LabelSelector> {
         self.spec().selector().option().map(selectors::parse)
     }
+
+    fn may_own(self, _: Kind, pod: &Value) -> bool {
+        !Pod::of(pod).is_finished()
+    }
+
+    fn releases(self, _: Kind, pod: &Value) -> bool {
+        Pod::of(pod).is_active()
+    }
 }
 
 impl<'a> controller_ref::Owner<'a> for ReplicationController<'a> {
     fn selector(self) -> Option<LabelSelector> {
         self.spec().selector().option().map(selectors::of_map)
+    }
+
+    fn may_own(self, _: Kind, pod: &Value) -> bool {
+        !Pod::of(pod).is_finished()
+    }
+
+    fn releases(self, _: Kind, pod: &Value) -> bool {
+        Pod::of(pod).is_active()
     }
 }
 
@@ -87,9 +104,9 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
         plan.actions.extend(std::iter::repeat_with(create).take(amount));
     } else {
         let mut candidates = active;
-        let related = related_pods_by_node(cache, set);
+        let related = related_pods_by_node(cache, owner);
         pods::sort_for_deletion(&mut candidates, |pod| {
-            related.get(pod.spec().node_name()).copied().unwrap_or(0)
+            (pods::deletion_cost(pod), Reverse(related.get(pod.spec().node_name()).copied()))
         });
         let delete = |pod: Pod<'_>| Action::delete(pod).reported(Report::deletes(owner, "pod"));
         plan.actions.extend(candidates.into_iter().take(amount).map(delete));
@@ -97,14 +114,11 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
     plan
 }
 
-/// Active pods of all sets with the same controller, such as those of one deployment.
-fn related_pods_by_node<'a>(cache: &'a Cache, set: ReplicaSet<'a>) -> HashMap<&'a str, usize> {
-    let siblings: Vec<ReplicaSet<'_>> = match set.meta().controller() {
-        Some(owner) => cache.controlled_by::<ReplicaSet>(set.meta().namespace(), owner.uid).collect(),
-        None => vec![set],
-    };
+/// Active pods of all sets with the same controller, such as those of one deployment. None without a controller.
+fn related_pods_by_node<'a, O: Object<'a>>(cache: &'a Cache, set: O) -> HashMap<&'a str, usize> {
     let mut nodes = HashMap::new();
-    for sibling in siblings {
+    let Some(owner) = set.meta().controller() else { return nodes };
+    for sibling in cache.controlled_by::<O>(set.meta().namespace(), owner.uid) {
         for pod in cache.dependents::<Pod>(sibling.meta()).filter(|pod| pod.is_active()) {
             *nodes.entry(pod.spec().node_name()).or_default() += 1;
         }
@@ -136,10 +150,13 @@ fn status(
     let mut conditions = set.copy_conditions();
     match failure {
         Some(failure) => {
-            let reason = if failure.verb == Verb::Delete { "FailedDelete" } else { "FailedCreate" };
+            let (reason, message) = match failure.verb {
+                Verb::Delete => ("FailedDelete", format!("unable to delete pods: {}", failure.message)),
+                _ => ("FailedCreate", failure.message.clone()),
+            };
             if set.condition("ReplicaFailure").is_none() {
                 let condition =
-                    conditions::condition("ReplicaFailure", "True", reason, &failure.message, context.now);
+                    conditions::condition("ReplicaFailure", "True", reason, &message, context.now);
                 conditions::set(&mut conditions, condition);
             }
         }

@@ -3,24 +3,26 @@
 //! Invariants: without `podManagementPolicy: Parallel`, a pod is created or deleted only when all previous ones are
 //! available. Pods below the partition keep the old template. Source of rules and texts: upstream's
 //! `pkg/controller/statefulset`.
-//! Not here: the content of a pod (stateful_set/identity.rs).
+//! Not here: the content of a pod (stateful_set/identity.rs), the status (stateful_set/status.rs).
 
 mod identity;
+mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::appsv1::{ControllerRevision, StatefulSet, StatefulSetMut, StatefulSetStatusMut};
+use apimachinery::views::appsv1::{ControllerRevision, StatefulSet, StatefulSetMut};
 use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 use apimachinery::{Value, meta};
+use reconciler::Verb;
 use reconciler::prelude::*;
-use serde_json::json;
 
 use crate::selectors;
 use crate::workloads::history::Revisions;
-use crate::workloads::{controller_ref, history, pods, scaled_value, to_i64};
+use crate::workloads::{controller_ref, history, pods, scaled_value};
 use identity::Identity;
+use status::Census;
 
 /// Limit of pods created or replaced by one plan.
 const BURST_MAX: usize = 500;
@@ -41,7 +43,14 @@ pub(crate) const CONTROLLER: Stateless = Stateless {
                 keys.extend(sets.filter(|set| pod_prefix.ends_with(set.meta().name())).map(|set| set.key()));
             }
         }
-        _ => controller_ref::owners::<StatefulSet>(cache, change, keys),
+        _ => {
+            controller_ref::owners::<StatefulSet>(cache, change, keys);
+            // A set may wait for the name of a pod that is not its own.
+            let meta = change.meta();
+            let prefix = meta.name().rsplit_once('-').filter(|_| change.new.is_none());
+            let set = prefix.and_then(|(prefix, _)| cache.get::<StatefulSet>(meta.namespace(), prefix));
+            keys.extend(set.map(|set| set.key()));
+        }
     },
     plan,
 };
@@ -52,21 +61,22 @@ impl<'a> controller_ref::Owner<'a> for StatefulSet<'a> {
     }
 
     /// StatefulSets may share a selector; the name says to which of them a pod or revision belongs.
-    fn may_own(self, kind: Kind, name: &str) -> bool {
+    fn may_own(self, kind: Kind, object: &Value) -> bool {
+        let name = meta::of(object).name();
         match kind {
             Kind::Pod => identity::ordinal(self, name).is_some(),
             _ => name.rsplit_once('-').is_some_and(|(prefix, _)| prefix == self.meta().name()),
         }
+    }
+
+    fn releases(self, kind: Kind, _: &Value) -> bool {
+        kind == Kind::Pod
     }
 }
 
 impl<'a> history::Revisioned<'a> for StatefulSet<'a> {
     fn template(self) -> PodTemplateSpec<'a> {
         self.spec().template()
-    }
-
-    fn revision_history_limit(self) -> Option<i64> {
-        self.spec().revision_history_limit()
     }
 
     fn collision_count(self) -> i64 {
@@ -83,6 +93,7 @@ impl<'a> history::Revisioned<'a> for StatefulSet<'a> {
 /// The state of a set for one plan.
 struct SetState<'a> {
     set: StatefulSet<'a>,
+    identity: Identity<'a>,
     revisions: &'a Revisions<'a>,
     /// The revision of the pods that were not updated yet.
     current: ControllerRevision<'a>,
@@ -90,43 +101,73 @@ struct SetState<'a> {
     wanted: Range<i64>,
     /// The pods with these ordinals.
     replicas: BTreeMap<i64, Pod<'a>>,
-    /// Superfluous pods, highest ordinal first.
-    condemned: Vec<Pod<'a>>,
+    /// The pods with other ordinals.
+    condemned: BTreeMap<i64, Pod<'a>>,
     now: Now,
 }
 
+/// What follows from one ordinal for those after it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Done,
+    /// An ordered set goes no further.
+    Waits,
+    /// No set goes further.
+    Blocked,
+}
+
+/// The actions for some ordinals. Pods need their claims first.
+#[derive(Default)]
+struct Batch {
+    claims: Vec<Action>,
+    pods: Vec<Action>,
+    events: Vec<Action>,
+}
+
 fn plan(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let Some(set) = cache.get::<StatefulSet>(&key.namespace, &key.name) else { return Plan::default() };
-    if set.is_terminating() {
-        return Plan::default();
-    }
+    let (cache, now, mut plan) = (context.cache, context.now, Plan::default());
+    let Some(set) = cache.get::<StatefulSet>(&key.namespace, &key.name) else { return plan };
     let dependents = controller_ref::dependents::<Pod, _>(cache, set);
     if !dependents.actions.is_empty() {
         return dependents.actions.into();
     }
-    let revisions = match history::sync(cache, set) {
+    let pods = dependents.members;
+    if let Some(seconds) =
+        pods::next_available_in_s(pods.iter().copied(), set.spec().min_ready_seconds(), now)
+    {
+        plan.wake_in_s(seconds);
+    }
+    // The garbage collector is deleting or orphaning the revisions, so no new one is made.
+    if ["foregroundDeletion", "orphan"].iter().any(|name| set.meta().has_finalizer(name))
+        && set.is_terminating()
+    {
+        let (current, update) = (set.status().current_revision(), set.status().update_revision());
+        let current = cache.get::<ControllerRevision>(&key.namespace, current).map_or(update, |_| current);
+        plan.set_status(set, Census { set, pods: &pods, current, update, now }.status());
+        return plan;
+    }
+    let revisions = match history::claim(cache, set).and_then(|all| history::sync(cache, set, all)) {
         Ok(revisions) => revisions,
         Err(actions) => return actions.into(),
     };
-    let named =
-        |revision: &&ControllerRevision<'_>| revision.meta().name() == set.status().current_revision();
-    let current = revisions.all.iter().find(named).copied().unwrap_or(revisions.latest);
-    let state = SetState::new(set, &revisions, current, dependents.members, context.now);
-    let mut plan = Plan { actions: state.next_actions(context), wake_ms: None };
-    let is_idle = plan.actions.is_empty();
-    let min_ready_s = set.spec().min_ready_seconds();
-
-    if let Some(seconds) = pods::next_available_in_s(state.pods(), min_ready_s, context.now) {
-        plan.wake_in_s(seconds);
+    let state = SetState::new(Identity { set, cache }, &revisions, &pods, now);
+    let (current, update) = (state.current.meta().name(), revisions.latest.meta().name());
+    let census = Census { set, pods: &pods, current, update, now };
+    if !set.is_terminating() && state.add_replicas(context, &mut plan) && state.scale_down(&mut plan) {
+        let replaced = state.outdated_pods();
+        plan.actions.extend(replaced.iter().map(|pod| state.delete(*pod)));
+        // The pod may be gone at once, and its successor gets its revision by this count.
+        if !replaced.is_empty()
+            && !set.spec().update_strategy().rolling_update().is_set()
+            && context.failure.is_none()
+        {
+            plan.set_status(set, census.status_after_deletion());
+        }
     }
-    plan.set_status_if_idle_or_refused(context.failure, set, || state.status());
-    if is_idle {
-        let is_used = |revision: ControllerRevision<'_>| {
-            let name = revision.meta().name();
-            name == current.meta().name() || state.pods().any(|pod| revision_of(pod) == name)
-        };
-        plan.actions.extend(revisions.clean_up(set, is_used));
+    let cleans_up = plan.is_idle() || context.failure.is_some();
+    plan.set_status_if_idle_or_refused(context.failure, set, || census.status());
+    if cleans_up {
+        plan.push_regardless(state.clean_up(&pods));
     }
     plan
 }
@@ -136,47 +177,39 @@ fn revision_of(pod: Pod<'_>) -> &str {
 }
 
 impl<'a> SetState<'a> {
-    fn new(
-        set: StatefulSet<'a>,
-        revisions: &'a Revisions<'a>,
-        current: ControllerRevision<'a>,
-        members: Vec<Pod<'a>>,
-        now: Now,
-    ) -> SetState<'a> {
+    fn new(identity: Identity<'a>, revisions: &'a Revisions<'a>, pods: &[Pod<'a>], now: Now) -> SetState<'a> {
+        let set = identity.set;
+        let is_current =
+            |revision: &ControllerRevision<'_>| revision.meta().name() == set.status().current_revision();
+        let current = revisions.all.iter().copied().find(is_current).unwrap_or(revisions.latest);
         let first = set.spec().ordinals().start();
         let size = set.spec().replicas().unwrap_or(1).max(0);
         let wanted = first..first.saturating_add(size);
-        let (mut replicas, mut condemned) = (BTreeMap::new(), Vec::new());
-        for pod in members {
-            let Some(ordinal) = identity::ordinal(set, pod.meta().name()) else { continue };
-            match wanted.contains(&ordinal) {
-                true => drop(replicas.insert(ordinal, pod)),
-                false => condemned.push(pod),
-            }
-        }
-        condemned.sort_by_key(|pod| std::cmp::Reverse(identity::ordinal(set, pod.meta().name())));
-        SetState { set, revisions, current, wanted, replicas, condemned, now }
+        let numbered = pods.iter().filter_map(|pod| Some((identity::ordinal(set, pod.meta().name())?, *pod)));
+        let (replicas, condemned): (BTreeMap<_, _>, _) =
+            numbered.partition(|(ordinal, _)| wanted.contains(ordinal));
+        SetState { set, identity, revisions, current, wanted, replicas, condemned, now }
     }
 
-    fn pods(&self) -> impl Iterator<Item = Pod<'a>> {
-        self.replicas.values().chain(&self.condemned).copied()
+    fn is_ordered(&self) -> bool {
+        self.set.spec().pod_management_policy() != "Parallel"
     }
 
     fn is_available(&self, pod: Pod<'_>) -> bool {
-        pod.status().phase() == "Running"
-            && pods::is_available(pod, self.set.spec().min_ready_seconds(), self.now)
+        !pod.is_terminating() && pods::is_available(pod, self.set.spec().min_ready_seconds(), self.now)
     }
 
     fn is_healthy(&self, pod: Pod<'_>) -> bool {
-        self.is_available(pod) && !pod.is_terminating()
+        pod.status().phase() == "Running" && self.is_available(pod)
     }
 
-    fn is_updated(&self, pod: Pod<'_>) -> bool {
-        revision_of(pod) == self.revisions.latest.meta().name()
+    /// `Create Pod web-0 in StatefulSet web`
+    fn describe(&self, verb: &str, pod: &str) -> String {
+        format!("{verb} Pod {pod} in StatefulSet {}", self.set.meta().name())
     }
 
-    fn report(&self, pod: &str, verb: &str, reasons: (&'static str, &'static str)) -> Report {
-        let what = format!("{verb} Pod {pod} in StatefulSet {}", self.set.meta().name());
+    fn report(&self, verb: &str, pod: &str, reasons: (&'static str, &'static str)) -> Report {
+        let what = self.describe(verb, pod);
         Report {
             regarding: self.set.identity(),
             done: (reasons.0, format!("{what} successful")),
@@ -185,158 +218,190 @@ impl<'a> SetState<'a> {
     }
 
     fn delete(&self, pod: Pod<'_>) -> Action {
-        let report = self.report(pod.meta().name(), "delete", ("SuccessfulDelete", "FailedDelete"));
-        Action::delete(pod).reported(report)
+        Action::delete(pod).reported(self.report(
+            "Delete",
+            pod.meta().name(),
+            ("SuccessfulDelete", "FailedDelete"),
+        ))
     }
 
-    /// The next actions; empty while the set must wait.
-    fn next_actions(&self, context: &Context<'_>) -> Vec<Action> {
-        let ordered = self.set.spec().pod_management_policy() != "Parallel";
-        let identity = Identity { set: self.set, cache: context.cache };
-        let (mut claims, mut actions, mut waits) = (Vec::new(), Vec::new(), false);
-        for ordinal in self.wanted.clone() {
-            if actions.len() >= BURST_MAX {
-                break;
+    /// Creates and repairs the wanted pods. Returns whether the set can go on to scale down.
+    ///
+    /// A parallel set takes them in batches that double, so that a refusal is met by few of them.
+    fn add_replicas(&self, context: &Context<'_>, plan: &mut Plan) -> bool {
+        let (mut ordinals, mut size, mut writes) = (self.wanted.clone(), 1, 0);
+        while !ordinals.is_empty() && writes < BURST_MAX {
+            let (mut batch, mut progress) = (Batch::default(), Progress::Done);
+            for ordinal in ordinals.by_ref().take(size.min(BURST_MAX - writes)) {
+                progress = progress.max(match self.replicas.get(&ordinal) {
+                    Some(pod) => self.keep_replica(context, ordinal, *pod, &mut batch),
+                    None => self.create_replica(context, ordinal, &mut batch),
+                });
             }
-            match self.replicas.get(&ordinal) {
-                None if identity.has_stale_claim(ordinal) => {
-                    waits = true;
-                    if ordered {
-                        break;
-                    }
-                }
-                None => {
-                    claims.extend(identity.missing_claims(ordinal));
-                    let new = identity.pod(ordinal, self.revision_for(ordinal));
-                    let report =
-                        self.report(meta::of(&new).name(), "create", ("SuccessfulCreate", "FailedCreate"));
-                    actions.push(Action::create(Kind::Pod, new).reported(report));
-                    if ordered {
-                        break;
-                    }
-                }
-                // Its replacement is created after it was deleted.
-                Some(pod) if pod.is_finished() && !pod.is_terminating() => {
-                    actions.push(self.delete(*pod));
-                    if ordered {
-                        break;
-                    }
-                }
-                Some(pod) => {
-                    if pod.status().phase() == "Pending" {
-                        claims.extend(identity.missing_claims(ordinal));
-                    }
-                    claims.extend(identity.claim_owners(*pod, ordinal, false));
-                    if ordered && !self.is_healthy(*pod) {
-                        claims.append(&mut actions);
-                        return claims;
-                    }
-                }
+            writes += batch.pods.len();
+            plan.actions.extend(batch.events.into_iter().chain(batch.claims).chain(batch.pods));
+            match progress {
+                Progress::Blocked => return false,
+                Progress::Waits if self.is_ordered() => return false,
+                _ if self.is_ordered() => {}
+                _ => size = (2 * size).min(BURST_MAX),
             }
         }
-        claims.append(&mut actions);
-        if !claims.is_empty() || waits {
-            return claims;
+        plan.is_idle()
+    }
+
+    fn create_replica(&self, context: &Context<'_>, ordinal: i64, batch: &mut Batch) -> Progress {
+        if self.identity.has_stale_claim(ordinal) {
+            return Progress::Waits;
         }
-        let actions = self.scale_down(&identity, ordered);
-        if !actions.is_empty() || ordered && !self.condemned.is_empty() {
-            return actions;
+        let pod = self.identity.pod(ordinal, self.revision_for(ordinal));
+        let name = meta::of(&pod).name();
+        let fail = |why: String| {
+            Action::warning(
+                self.set,
+                "FailedCreate",
+                format!("{} failed error: {why}", self.describe("Create", name)),
+            )
+        };
+        let is_taken = context.cache.get::<Pod>(self.set.meta().namespace(), name).is_some();
+        let missing = self.identity.missing_claims(ordinal, !is_taken);
+        let refusal = context.failure.filter(|failure| failure.verb == Verb::Create && !failure.conflict);
+        // Earlier claims of the plan were refused first, if any.
+        if let (Some((claim, _)), Some(refusal)) =
+            (missing.first().filter(|_| batch.claims.is_empty()), refusal)
+            && refusal.message.contains(claim)
+        {
+            batch.events.push(fail(format!("failed to create PVC {claim}: {}", refusal.message)));
         }
-        self.update()
+        batch.claims.extend(missing.into_iter().map(|(_, create)| create));
+        if let Some(claim) = self.identity.terminating_claim(ordinal) {
+            batch.events.push(fail(format!("pvc {claim} is being deleted")));
+            return Progress::Blocked;
+        }
+        if is_taken {
+            return Progress::Blocked;
+        }
+        batch.events.extend(self.identity.warn_of_other_controllers(ordinal, None));
+        batch.claims.extend(self.identity.claim_owners(ordinal, None, false));
+        let report = self.report("Create", name, ("SuccessfulCreate", "FailedCreate"));
+        batch.pods.push(Action::create(Kind::Pod, pod).reported(report));
+        Progress::Waits
+    }
+
+    fn keep_replica(&self, context: &Context<'_>, ordinal: i64, pod: Pod<'_>, batch: &mut Batch) -> Progress {
+        if pod.is_finished() {
+            // Its successor is created when it is gone.
+            batch.pods.extend((!pod.is_terminating()).then(|| self.delete(pod)));
+            return Progress::Waits;
+        }
+        let (is_pending, waits) =
+            (pod.status().phase() == "Pending", self.is_ordered() && !self.is_healthy(pod));
+        let repaired = self.identity.repaired_pod(ordinal, pod).filter(|_| !waits);
+        if is_pending
+            || repaired.as_ref().is_some_and(|repaired| !Pod::of(repaired).spec().is_same(pod.spec()))
+        {
+            let missing = self.identity.missing_claims(ordinal, true);
+            batch.claims.extend(missing.into_iter().map(|(_, create)| create));
+            if self.identity.terminating_claim(ordinal).is_some() {
+                return Progress::Blocked;
+            }
+        }
+        let owners =
+            if is_pending || !waits { self.identity.claim_owners(ordinal, Some(pod), false) } else { vec![] };
+        if is_pending || !owners.is_empty() {
+            batch.events.extend(self.identity.warn_of_other_controllers(ordinal, Some(pod)));
+        }
+        let what = || self.describe("Update", pod.meta().name());
+        let is_updated = repaired.is_some() || !is_pending && !owners.is_empty();
+        batch.claims.extend(owners);
+        batch.pods.extend(repaired.map(|repaired| Action::update(Kind::Pod, repaired)));
+        if is_updated {
+            let refusal = context.failure.filter(|failure| failure.verb == Verb::Update && !failure.conflict);
+            let failed = refusal.map(|refusal| format!("{} failed error: {}", what(), refusal.message));
+            batch.events.extend(failed.map(|text| Action::warning(self.set, "FailedUpdate", text)));
+            batch.pods.push(Action::event(self.set, "SuccessfulUpdate", format!("{} successful", what())));
+        }
+        if waits { Progress::Waits } else { Progress::Done }
     }
 
     /// The template for a new pod.
     fn revision_for(&self, ordinal: i64) -> ControllerRevision<'a> {
-        let partition = self.set.spec().update_strategy().rolling_update().partition().unwrap_or(0);
-        let rolls = self.set.spec().update_strategy().type_() != "OnDelete";
-        if rolls && ordinal < self.wanted.start.saturating_add(partition) {
+        let strategy = self.set.spec().update_strategy();
+        let not_updated = match strategy.rolling_update().option() {
+            _ if strategy.type_() == "OnDelete" => 0,
+            Some(rolling) => rolling.partition().unwrap_or(0),
+            None => self.set.status().current_replicas(),
+        };
+        if ordinal < self.wanted.start.saturating_add(not_updated) {
             self.current
         } else {
             self.revisions.latest
         }
     }
 
-    /// Deletes superfluous pods, highest ordinal first.
-    fn scale_down(&self, identity: &Identity<'_>, ordered: bool) -> Vec<Action> {
-        let mut actions = Vec::new();
-        let unhealthy = self.condemned.iter().rfind(|pod| !self.is_healthy(**pod));
-        for pod in &self.condemned {
-            if pod.is_terminating() {
-                if ordered {
-                    return actions;
-                }
-                continue;
+    /// Deletes superfluous pods, highest ordinal first. Returns whether the set can go on to update its pods.
+    fn scale_down(&self, plan: &mut Plan) -> bool {
+        for (ordinal, pod) in &self.condemned {
+            let owners = self.identity.claim_owners(*ordinal, Some(*pod), true);
+            if !owners.is_empty() {
+                plan.actions.extend(self.identity.warn_of_other_controllers(*ordinal, Some(*pod)));
             }
-            let ordinal = identity::ordinal(self.set, pod.meta().name()).unwrap_or(0);
-            let claims = identity.claim_owners(*pod, ordinal, true);
-            if !claims.is_empty() {
-                actions.extend(claims);
-                continue;
-            }
-            // Of the unhealthy pods, only the one with the lowest ordinal may be deleted.
-            if ordered && !self.is_healthy(*pod) && unhealthy.is_some_and(|first| !first.is(*pod)) {
-                return actions;
-            }
-            actions.push(self.delete(*pod));
-            if ordered {
-                return actions;
-            }
+            plan.actions.extend(owners);
         }
-        actions
+        if !self.is_ordered() {
+            let living = self.condemned.values().rev().filter(|pod| !pod.is_terminating());
+            plan.actions.extend(living.map(|pod| self.delete(*pod)));
+            return plan.is_idle();
+        }
+        let Some(highest) = self.condemned.values().next_back() else { return plan.is_idle() };
+        // Of the unavailable pods, only the one with the lowest ordinal may be deleted.
+        let unavailable = self.condemned.values().find(|pod| !self.is_available(**pod));
+        if !highest.is_terminating()
+            && (self.is_healthy(*highest) || unavailable.is_some_and(|pod| pod.is(*highest)))
+        {
+            plan.push(self.delete(*highest));
+        }
+        false
     }
 
-    /// Replaces pods of older revisions, from the highest ordinal down to the partition.
-    fn update(&self) -> Vec<Action> {
-        if self.set.spec().update_strategy().type_() == "OnDelete" {
+    /// The next pods of older revisions to replace, from the highest ordinal down to the partition.
+    fn outdated_pods(&self) -> Vec<Pod<'a>> {
+        let strategy = self.set.spec().update_strategy();
+        if strategy.type_() == "OnDelete" {
             return Vec::new();
         }
-        let rolling = self.set.spec().update_strategy().rolling_update();
-        let first = self.wanted.start.saturating_add(rolling.partition().unwrap_or(0));
+        let first = self.wanted.start.saturating_add(strategy.rolling_update().partition().unwrap_or(0));
         let size = self.wanted.end - self.wanted.start;
-        let missing_max = scaled_value(rolling.max_unavailable(), size, false).max(1);
-        let mut missing = 0;
-        let mut actions = Vec::new();
-        for (_, pod) in self.replicas.range(first..).rev() {
-            if missing >= missing_max {
-                break;
+        let missing_max = scaled_value(strategy.rolling_update().max_unavailable(), size, false).max(1);
+        let (mut missing, mut outdated) = (0, Vec::new());
+        for ordinal in (first..self.wanted.end).rev() {
+            match self.replicas.get(&ordinal) {
+                _ if missing >= missing_max => break,
+                Some(pod)
+                    if revision_of(*pod) != self.revisions.latest.meta().name() && !pod.is_terminating() =>
+                {
+                    outdated.push(*pod);
+                }
+                Some(pod) if self.is_available(*pod) => continue,
+                _ => {}
             }
-            if !self.is_updated(*pod) && !pod.is_terminating() {
-                actions.push(self.delete(*pod));
-                missing += 1;
-            } else if !self.is_healthy(*pod) {
-                missing += 1;
-            }
+            missing += 1;
         }
-        actions
+        outdated
     }
 
-    fn status(&self) -> Value {
-        let how_many = |test: &dyn Fn(Pod<'_>) -> bool| to_i64(self.pods().filter(|pod| test(*pod)).count());
-        let ready = |pod: Pod<'_>| pod.status().phase() == "Running" && pod.is_ready();
-        let of_revision =
-            |name: &str| how_many(&|pod: Pod<'_>| !pod.is_terminating() && revision_of(pod) == name);
-        let latest = self.revisions.latest.meta().name();
-        let (replicas, ready, updated) = (how_many(&|_| true), how_many(&ready), of_revision(latest));
-        let mut current = self.current.meta().name();
-        let rolls = self.set.spec().update_strategy().type_() != "OnDelete";
-        if rolls && updated == replicas && ready == replicas {
-            current = latest; // the update is complete
-        }
-        let mut status = json!({});
-        let mut fields = StatefulSetStatusMut::of(&mut status);
-        fields.observed_generation().set(self.set.meta().generation());
-        fields.ready_replicas().set(ready);
-        fields.current_replicas().set(of_revision(current));
-        fields.updated_replicas().set(updated);
-        fields.replicas().set(replicas);
-        fields.available_replicas().set(how_many(&|pod| self.is_available(pod)));
-        fields.current_revision().set(current);
-        fields.update_revision().set(latest);
-        fields.collision_count().set(self.set.status().collision_count().unwrap_or(0));
-        if !self.set.conditions().is_empty() {
-            fields.conditions().set_json(self.set.copy_conditions().into());
-        }
-        status
+    /// Deletes the oldest unused revisions beyond the limit. A negative one keeps all.
+    fn clean_up(&self, pods: &[Pod<'_>]) -> Vec<Action> {
+        let limit =
+            usize::try_from(self.set.spec().revision_history_limit().unwrap_or(10)).unwrap_or(usize::MAX);
+        let of_set = [self.current, self.revisions.latest].map(|revision| revision.meta().name());
+        let used: BTreeSet<&str> = pods.iter().map(|pod| revision_of(*pod)).chain(of_set).collect();
+        let unused: Vec<_> =
+            self.revisions.all.iter().filter(|known| !used.contains(known.meta().name())).collect();
+        unused[..unused.len().saturating_sub(limit)]
+            .iter()
+            .map(|revision| Action::delete(**revision))
+            .collect()
     }
 }
 

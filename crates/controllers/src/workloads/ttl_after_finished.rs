@@ -3,7 +3,7 @@
 use apimachinery::views::batchv1::Job;
 use reconciler::prelude::*;
 
-use crate::workloads::job::has_ended;
+use crate::workloads::job::{end_of, has_ended};
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "ttl-after-finished-controller",
@@ -22,7 +22,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         return plan;
     };
     let Some(ttl_s) = job.spec().ttl_seconds_after_finished() else { return plan };
-    let ended = job.condition("Complete").or_else(|| job.condition("Failed"));
+    let ended = end_of(job);
     let ended_s = ended.and_then(|end| end.last_transition_time().unix_s()).unwrap_or(context.now.wall_s);
     let left_s = ended_s + ttl_s - context.now.wall_s;
     if left_s > 0 {
@@ -30,7 +30,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     } else if !job.is_terminating() {
         // The time to live may just have been extended.
         plan.push(Action::confirm_unchanged(job));
-        plan.push(Action::delete(job));
+        plan.push(Action::delete_in_foreground(job));
     }
     plan
 }

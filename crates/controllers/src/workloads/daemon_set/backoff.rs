@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::appsv1::DaemonSet;
 use reconciler::prelude::*;
 
 /// The pause between deletions of failed pods of one DaemonSet on one node doubles from the first to the longest, and
@@ -13,32 +13,33 @@ const FAILURES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct FailedPodsBackoff {
-    /// By uid of the DaemonSet and node: when the last failed pod was deleted, and the pause after it.
-    failures: BTreeMap<(String, String), (u64, u64)>,
+    /// When the last failed pod was deleted, and the pause after it.
+    failures: BTreeMap<Place, (u64, u64)>,
+}
+
+/// Uid and generation of a DaemonSet, and a node: a change of the set ends the pause, because it may be the remedy.
+type Place = (String, i64, String);
+
+fn place(set: DaemonSet<'_>, node: &str) -> Place {
+    (set.meta().uid().to_owned(), set.status().observed_generation(), node.to_owned())
 }
 
 impl FailedPodsBackoff {
-    pub(super) fn pod_deleted(&mut self, pod: Pod<'_>, now_ms: u64) {
-        let Some(place) = failed_daemon(pod) else { return };
+    pub(super) fn failed_pod_deleted(&mut self, set: DaemonSet<'_>, node: &str, now_ms: u64) {
         if self.failures.len() >= FAILURES_MAX {
             self.failures.pop_first();
         }
+        let place = place(set, node);
         let recent =
             self.failures.get(&place).filter(|(deleted_ms, _)| now_ms < deleted_ms + 2 * PAUSE_MS_MAX);
         let pause_ms = recent.map_or(PAUSE_MS, |(_, pause_ms)| (pause_ms * 2).min(PAUSE_MS_MAX));
         self.failures.insert(place, (now_ms, pause_ms));
     }
 
-    /// The time before which a failed pod of a DaemonSet is not deleted.
-    pub(super) fn kept_until_ms(&self, pod: Pod<'_>) -> u64 {
-        let last = failed_daemon(pod).and_then(|place| self.failures.get(&place));
-        last.map_or(0, |(deleted_ms, pause_ms)| deleted_ms + pause_ms)
+    /// The time before which no failed pod of the set on this node is deleted.
+    pub(super) fn kept_until_ms(&self, set: DaemonSet<'_>, node: &str) -> u64 {
+        self.failures.get(&place(set, node)).map_or(0, |(deleted_ms, pause_ms)| deleted_ms + pause_ms)
     }
-}
-
-fn failed_daemon(pod: Pod<'_>) -> Option<(String, String)> {
-    let owner = pod.meta().controller().filter(|owner| owner.kind == "DaemonSet")?;
-    (pod.status().phase() == "Failed").then(|| (owner.uid.to_owned(), pod.spec().node_name().to_owned()))
 }
 
 #[cfg(test)]
@@ -49,13 +50,15 @@ mod tests {
 
     #[test]
     fn the_pause_for_failing_daemon_pods_doubles_and_is_forgotten() {
-        let pod = json!({"metadata": {"ownerReferences": [{"kind": "DaemonSet", "uid": "u", "controller": true}]},
-            "spec": {"nodeName": "n"}, "status": {"phase": "Failed"}});
+        let [set, changed] = [1, 2].map(
+            |generation| json!({"metadata": {"uid": "u"}, "status": {"observedGeneration": generation}}),
+        );
         let mut backoff = FailedPodsBackoff::default();
-        assert_eq!(backoff.kept_until_ms(Pod::of(&pod)), 0);
         for (now_ms, until_ms) in [(0, 1000), (1000, 3000), (3000, 7000), (9_000_000, 9_001_000)] {
-            backoff.pod_deleted(Pod::of(&pod), now_ms);
-            assert_eq!(backoff.kept_until_ms(Pod::of(&pod)), until_ms);
+            backoff.failed_pod_deleted(DaemonSet::of(&set), "n", now_ms);
+            assert_eq!(backoff.kept_until_ms(DaemonSet::of(&set), "n"), until_ms);
         }
+        assert_eq!(backoff.kept_until_ms(DaemonSet::of(&set), "other"), 0);
+        assert_eq!(backoff.kept_until_ms(DaemonSet::of(&changed), "n"), 0);
     }
 }

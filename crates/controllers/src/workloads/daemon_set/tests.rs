@@ -49,6 +49,11 @@ fn a_rolling_update_replaces_one_node_after_the_other() {
         let revisions: Vec<i64> =
             cluster.cache.all::<ControllerRevision>().map(|revision| revision.revision()).collect();
         assert_eq!(revisions.len(), 2);
+        for data in cluster.cache.all::<ControllerRevision>().map(|revision| revision.data()) {
+            let mut sorted = data.clone();
+            sorted.sort_all_objects();
+            assert_eq!(data.to_string(), sorted.to_string(), "kubectl compares the bytes");
+        }
         let nodes: std::collections::BTreeSet<&str> =
             cluster.cache.all::<Pod>().map(|pod| pod.spec().node_name()).collect();
         assert_eq!(nodes.len(), 3);

@@ -4,87 +4,109 @@
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
-use super::{NodeState, SetState};
+use super::{Changes, SetState};
 use crate::workloads::{scaled_value, to_i64};
 
-impl<'a> SetState<'a> {
-    /// The maximum number of nodes without an available pod, and with two pods.
-    fn limits(&self) -> (i64, i64) {
-        let desired = self.nodes.values().filter(|node| node.should_run).count();
-        let desired = to_i64(desired);
-        let rolling = self.set.spec().update_strategy().rolling_update();
-        let surge = scaled_value(rolling.max_surge(), desired, true);
-        let unavailable = scaled_value(rolling.max_unavailable(), desired, true);
-        (if surge == 0 { unavailable.max(1) } else { unavailable }, surge)
-    }
+/// The pods of a node that are not terminating, if it has at most one old and one new.
+type Pair<'a> = Option<(Option<Pod<'a>>, Option<Pod<'a>>)>;
 
+impl<'a> SetState<'a> {
     fn rolls(&self) -> bool {
         self.set.spec().update_strategy().type_() != "OnDelete"
     }
 
+    /// How many of `nodes` may have two pods.
+    fn surge_max(&self, nodes: i64) -> i64 {
+        scaled_value(self.set.spec().update_strategy().rolling_update().max_surge(), nodes, true)
+    }
+
+    pub(super) fn surges(&self) -> bool {
+        self.rolls() && self.surge_max(1) > 0
+    }
+
     /// Superfluous pods if a node has several. With a surge, an old one may stay until its replacement is available.
     pub(super) fn surplus(&self, running: &[Pod<'a>]) -> Vec<Pod<'a>> {
-        let (new, old): (Vec<_>, Vec<_>) = running.iter().copied().partition(|pod| self.is_updated(*pod));
-        if self.rolls() && self.limits().1 > 0 && !new.is_empty() && !old.is_empty() {
-            let served = new.iter().any(|pod| self.is_available(*pod));
-            let kept_old = usize::from(!served && old[0].is_ready());
-            return old.into_iter().skip(kept_old).chain(new.into_iter().skip(1)).collect();
-        }
-        running.iter().copied().skip(1).collect()
+        let (new, old): (Vec<_>, Vec<_>) =
+            running.iter().copied().partition(|pod| self.has_latest_hash(*pod));
+        let (Some(first_new), Some(first_old), true) = (new.first(), old.first(), self.surges()) else {
+            return running.iter().copied().skip(1).collect();
+        };
+        let kept_old = usize::from(first_old.is_ready() && !self.is_available(*first_new));
+        old.into_iter().skip(kept_old).chain(new.into_iter().skip(1)).collect()
     }
 
     /// Replaces pods of older templates.
-    pub(super) fn update(&self) -> Vec<Action> {
+    pub(super) fn update(&self) -> Changes<'a> {
         if !self.rolls() {
-            return Vec::new();
+            return Changes::default();
         }
-        let (unavailable_max, surge_max) = self.limits();
-        let running = self.nodes.iter().filter(|(_, node)| node.should_run);
-        let has = |node: &NodeState<'a>, updated: bool| {
-            node.pods.iter().copied().find(|pod| !pod.is_terminating() && self.is_updated(*pod) == updated)
-        };
-        if surge_max == 0 {
-            let mut missing = 0;
-            let (mut unavailable, mut serving) = (Vec::new(), Vec::new());
-            for (_, node) in running {
-                let available = node.pods.iter().any(|pod| !pod.is_terminating() && self.is_available(*pod));
-                missing += i64::from(!available);
-                match has(node, false) {
-                    Some(old) if available => serving.push(old),
-                    Some(old) => unavailable.push(old),
-                    None => {}
-                }
-            }
-            let room = usize::try_from(unavailable_max - missing).unwrap_or(0);
-            return unavailable
-                .into_iter()
-                .chain(serving.into_iter().take(room))
-                .map(|pod| self.delete(pod))
-                .collect();
+        let desired = to_i64(self.nodes.values().filter(|node| node.should_run).count());
+        match self.surge_max(desired) {
+            0 => self.delete_first(desired),
+            surge_max => self.start_beside(desired, surge_max),
         }
-        let (mut surging, mut candidates) = (0, Vec::new());
-        for (name, node) in running {
-            match (has(node, false), has(node, true)) {
-                (Some(_), Some(_)) => surging += 1,
-                (Some(old), None) => candidates.push((self.is_available(old), *name)),
-                _ => {}
-            }
-        }
-        candidates.sort_unstable(); // nodes without a serving pod first
-        let room = usize::try_from(surge_max - surging).unwrap_or(0);
-        let creates = candidates.into_iter().take(room).map(|(_, name)| self.create(name));
-        creates.chain(self.without_successor().into_iter().map(|pod| self.delete(pod))).collect()
     }
 
-    /// With a surge: old pods on nodes that the new template excludes, as far as enough others are available.
-    fn without_successor(&self) -> Vec<Pod<'a>> {
-        let serves = |pod: &Pod<'_>| !pod.is_terminating() && self.is_available(*pod);
-        let available = self.nodes.values().filter(|node| node.pods.iter().any(serves)).count();
-        let desired = self.nodes.values().filter(|node| node.should_run).count();
-        let excluded =
-            self.nodes.values().filter(|node| !node.should_run).flat_map(|node| &node.pods).copied();
-        let old = excluded.filter(|pod| !pod.is_terminating() && !self.is_updated(*pod));
-        let (serving, unavailable): (Vec<_>, Vec<_>) = old.partition(serves);
-        unavailable.into_iter().chain(serving.into_iter().take(available.saturating_sub(desired))).collect()
+    /// The nodes that have or need a pod, each with whether it needs one; `None` if the node does not exist.
+    fn pairs(&self) -> impl Iterator<Item = (&'a str, Option<bool>, Pair<'a>)> {
+        let known = self.nodes.iter().filter(|(_, node)| node.should_run || !node.pods.is_empty());
+        let known = known.map(|(name, node)| (*name, Some(node.should_run), &node.pods));
+        known.chain(self.stray.iter().map(|(name, pods)| (*name, None, pods))).map(
+            |(name, should_run, pods)| {
+                let living = pods.iter().copied().filter(|pod| !pod.is_terminating());
+                let (new, old): (Vec<_>, Vec<_>) = living.partition(|pod| self.is_updated(*pod));
+                (
+                    name,
+                    should_run,
+                    (old.len() < 2 && new.len() < 2).then(|| (old.first().copied(), new.first().copied())),
+                )
+            },
+        )
+    }
+
+    fn delete_first(&self, desired: i64) -> Changes<'a> {
+        let limit =
+            scaled_value(self.set.spec().update_strategy().rolling_update().max_unavailable(), desired, true);
+        let mut room = if desired > 0 { limit.max(1) } else { limit };
+        let (mut changes, mut serving) = (Changes::default(), Vec::new());
+        for (_, _, pair) in self.pairs() {
+            match pair {
+                Some((None, Some(new))) if self.is_available(new) => {}
+                Some((Some(old), None)) if self.is_available(old) => serving.push(old),
+                Some((Some(old), None)) => {
+                    changes.pods.push(old);
+                    room -= 1;
+                }
+                _ => room -= 1,
+            }
+        }
+        changes.pods.extend(serving.into_iter().take(usize::try_from(room).unwrap_or(0)));
+        changes
+    }
+
+    fn start_beside(&self, desired: i64, surge_max: i64) -> Changes<'a> {
+        let (mut changes, mut room, mut available) = (Changes::default(), surge_max, 0);
+        // Nodes whose old pod serves, and such pods on nodes that get no new one.
+        let (mut waiting, mut without_successor) = (Vec::new(), Vec::new());
+        for (name, should_run, pair) in self.pairs() {
+            let serves = pair.and_then(|(old, new)| old.or(new)).is_some_and(|pod| self.is_available(pod));
+            available += i64::from(serves);
+            match (pair, should_run) {
+                (Some((None, _)), _) => {}
+                // The update waits until the node returns or its pod is collected.
+                (Some((Some(_), None)), None) => return Changes::default(),
+                (Some((Some(_), None)), Some(true)) if serves => waiting.push(name),
+                (Some((Some(_), None)), Some(true)) => changes.nodes.push(name),
+                (Some((Some(old), None)), Some(false)) if serves => without_successor.push(old),
+                (Some((Some(old), None)), Some(false)) => changes.pods.push(old),
+                (Some((Some(old), Some(new))), _) if self.is_available(new) => changes.pods.push(old),
+                _ => room -= 1,
+            }
+        }
+        changes.nodes.extend(waiting.into_iter().take(usize::try_from(room).unwrap_or(0)));
+        changes
+            .pods
+            .extend(without_successor.into_iter().take(usize::try_from(available - desired).unwrap_or(0)));
+        changes
     }
 }

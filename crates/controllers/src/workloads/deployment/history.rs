@@ -1,7 +1,7 @@
 //! Revisions of a deployment, stored in annotations of replica sets, where `kubectl rollout history` and `undo` read
 //! them.
 
-use apimachinery::views::appsv1::{Deployment, ReplicaSet, ReplicaSetMut};
+use apimachinery::views::appsv1::{ReplicaSet, ReplicaSetMut};
 use apimachinery::{Value, meta};
 use reconciler::prelude::*;
 
@@ -11,15 +11,10 @@ pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
+pub(super) const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 /// Annotations that replica sets do not inherit from their deployment.
-const OWN: &[&str] = &[
-    "kubectl.kubernetes.io/last-applied-configuration",
-    REVISION,
-    HISTORY,
-    DESIRED,
-    MAX,
-    "deprecated.deployment.rollback.to",
-];
+const OWN: &[&str] =
+    &["kubectl.kubernetes.io/last-applied-configuration", REVISION, HISTORY, DESIRED, MAX, ROLLBACK_TO];
 /// Source: upstream `revHistoryLimitInChars`.
 const HISTORY_CHARS_MAX: usize = 2000;
 
@@ -31,9 +26,13 @@ fn next_revision(rollout: &Rollout<'_>) -> i64 {
     rollout.old.iter().map(|set| revision(*set)).max().unwrap_or(0) + 1
 }
 
-fn copy_annotations(deployment: Deployment<'_>, set: &mut Value) {
-    for (key, value) in deployment.meta().annotations().filter(|(key, _)| !OWN.contains(key)) {
-        meta::of_mut(set).set_annotation(key, value);
+pub(super) fn is_inherited(annotation: &str) -> bool {
+    !OWN.contains(&annotation)
+}
+
+pub(super) fn copy_annotations<'a>(from: impl Object<'a>, to: &mut Value) {
+    for (key, value) in from.meta().annotations().filter(|(key, _)| is_inherited(key)) {
+        meta::of_mut(to).set_annotation(key, value);
     }
 }
 
@@ -75,12 +74,6 @@ pub(super) fn sync_annotations(rollout: &Rollout<'_>, set: ReplicaSet<'_>) -> Op
         ReplicaSetMut::of(&mut changed).spec().min_ready_seconds().set(min_ready_s);
     }
     (changed != *set.json()).then(|| Action::update(Kind::ReplicaSet, changed))
-}
-
-/// The revision of the current set, which is also shown on the deployment.
-pub(super) fn current_revision(rollout: &Rollout<'_>) -> Option<String> {
-    let revision = rollout.current?.meta().annotation(REVISION)?;
-    Some(revision.to_owned())
 }
 
 /// Deletes the oldest empty sets beyond the limit.

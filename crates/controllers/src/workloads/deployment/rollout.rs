@@ -14,17 +14,33 @@ fn total<'a>(sets: impl Iterator<Item = ReplicaSet<'a>>) -> i64 {
     sets.map(size).sum()
 }
 
-/// A set that was made smaller may still count pods that are about to go.
+/// Whether the status of a set was written after it got its size.
+fn is_observed(set: ReplicaSet<'_>) -> bool {
+    set.status().observed_generation() >= set.meta().generation()
+}
+
+/// A set that was just made smaller may still count pods that are about to go.
 fn available(set: ReplicaSet<'_>) -> i64 {
-    set.status().available_replicas().min(size(set))
+    let available = set.status().available_replicas();
+    if is_observed(set) { available } else { available.min(size(set)) }
 }
 
 fn annotated(set: ReplicaSet<'_>, annotation: &str) -> Option<i64> {
-    set.meta().annotation(annotation)?.parse().ok()
+    let number: i32 = set.meta().annotation(annotation)?.parse().ok()?;
+    (number >= 0).then_some(number.into())
 }
 
-/// Sets the size of a replica set, with an event on the deployment.
+/// Changes the size of a replica set, if it has another one.
 pub(super) fn resize(rollout: &Rollout<'_>, set: ReplicaSet<'_>, to: i64) -> Vec<Action> {
+    if size(set) == to { Vec::new() } else { write_size(rollout, set, to) }
+}
+
+pub(super) fn stop_old_sets(rollout: &Rollout<'_>) -> Vec<Action> {
+    rollout.old.iter().flat_map(|set| resize(rollout, *set, 0)).collect()
+}
+
+/// Writes the size of a replica set and the replicas that it was computed for, with an event on the deployment.
+fn write_size(rollout: &Rollout<'_>, set: ReplicaSet<'_>, to: i64) -> Vec<Action> {
     let from = size(set);
     let mut changed = set.to_json();
     ReplicaSetMut::of(&mut changed).spec().replicas().set(to);
@@ -52,20 +68,23 @@ fn grown(rollout: &Rollout<'_>, size: i64) -> i64 {
         return rollout.replicas;
     }
     // The pods of a set that was reduced still exist for a moment.
-    let pods = rollout.sets().map(|set| self::size(set).max(set.status().replicas())).sum::<i64>();
+    let pods_of = |set| self::size(set).max(if is_observed(set) { 0 } else { set.status().replicas() });
+    let pods = rollout.sets().map(pods_of).sum::<i64>();
     let room = rollout.replicas + rollout.surge_max - pods;
     if room <= 0 { size } else { size + room.min(rollout.replicas - size) }
 }
 
-/// The next step of a rolling update: more new pods if possible, otherwise fewer old ones.
-pub(super) fn step(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Vec<Action> {
+/// Brings the current set of a rolling update as close to the replicas as the surge allows.
+pub(super) fn grow(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Vec<Action> {
     let wanted = match size(current) {
         larger if larger > rollout.replicas => rollout.replicas,
         size => grown(rollout, size),
     };
-    if wanted != size(current) {
-        return resize(rollout, current, wanted);
-    }
+    resize(rollout, current, wanted)
+}
+
+/// Takes as many pods from the old sets as the availability allows.
+pub(super) fn shrink(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Vec<Action> {
     let available_min = rollout.replicas - rollout.unavailable_max;
     let new_unavailable = size(current) - available(current);
     let removable = total(rollout.sets()) - available_min - new_unavailable;
@@ -73,21 +92,25 @@ pub(super) fn step(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Vec<Action
         return Vec::new();
     }
     // Old pods that are not ready are deleted first, because they serve no clients.
-    let mut sizes: Vec<i64> = rollout.old.iter().map(|set| size(*set)).collect();
+    let old: Vec<ReplicaSet<'_>> = rollout.old.iter().copied().filter(|set| size(*set) > 0).collect();
+    let mut sizes: Vec<i64> = old.iter().map(|set| size(*set)).collect();
+    let mut spare = old.iter().copied().chain([current]).map(available).sum::<i64>() - available_min;
     let mut left = removable;
-    for (set, size) in rollout.old.iter().zip(&mut sizes) {
+    for (set, size) in old.iter().zip(&mut sizes) {
+        if left > 0 && available(*set) > *size {
+            spare = 0; // it has not deleted the pods of the last step
+            break;
+        }
         let unhealthy = (*size - available(*set)).clamp(0, left);
         *size -= unhealthy;
         left -= unhealthy;
     }
-    let mut spare = rollout.sets().map(available).sum::<i64>() - available_min;
     for size in &mut sizes {
         let removed = (*size).min(spare.max(0));
         *size -= removed;
         spare -= removed;
     }
-    let shrunk = rollout.old.iter().zip(sizes).filter(|(set, to)| size(**set) != *to);
-    shrunk.flat_map(|(set, to)| resize(rollout, *set, to)).collect()
+    old.into_iter().zip(sizes).flat_map(|(set, to)| resize(rollout, set, to)).collect()
 }
 
 /// Whether `spec.replicas` changed since the sets got their sizes.
@@ -102,17 +125,13 @@ pub(super) fn scale(rollout: &Rollout<'_>) -> Vec<Action> {
     match active.as_slice() {
         [] => {
             let newest = rollout.current.or_else(|| rollout.old.last().copied());
-            return newest
-                .filter(|set| size(*set) != rollout.replicas)
-                .map(|set| resize(rollout, set, rollout.replicas))
-                .unwrap_or_default();
+            return newest.map(|set| resize(rollout, set, rollout.replicas)).unwrap_or_default();
         }
         [only] => return resize(rollout, *only, rollout.replicas),
         _ => {}
     }
     if rollout.current.is_some_and(|current| is_saturated(rollout, current)) {
-        let old = rollout.old.iter().filter(|set| size(**set) > 0);
-        return old.flat_map(|set| resize(rollout, *set, 0)).collect();
+        return stop_old_sets(rollout);
     }
     if super::is_recreated(rollout.deployment) {
         return Vec::new();
@@ -135,7 +154,7 @@ pub(super) fn scale(rollout: &Rollout<'_>) -> Vec<Action> {
     if let Some(largest) = sizes.first_mut() {
         *largest = (*largest + missing - added).max(0); // what rounding left over
     }
-    active.iter().zip(sizes).flat_map(|(set, size)| resize(rollout, *set, size)).collect()
+    active.iter().zip(sizes).flat_map(|(set, size)| write_size(rollout, *set, size)).collect()
 }
 
 fn is_saturated(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> bool {
@@ -152,7 +171,9 @@ fn proportion(rollout: &Rollout<'_>, set: ReplicaSet<'_>, missing: i64, added: i
     let fraction = if rollout.replicas == 0 {
         -size(set)
     } else {
-        let before = annotated(set, history::MAX).unwrap_or_else(|| rollout.deployment.status().replicas());
+        let before = annotated(set, history::MAX)
+            .filter(|max| *max > 0)
+            .unwrap_or_else(|| rollout.deployment.status().replicas());
         let product = size(set) * (rollout.replicas + rollout.surge_max);
         // Rounded to the nearest integer, halves up.
         let scaled = if before > 0 { (2 * product + before) / (2 * before) } else { size(set) };

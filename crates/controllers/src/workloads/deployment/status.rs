@@ -9,12 +9,13 @@ use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
 
-use super::{Rollout, UNLIMITED, history, size};
+use super::{Rollout, UNLIMITED, history, is_recreated, size};
 
 const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
+const RESUMED: &str = "DeploymentResumed";
 
 /// Conditions of a deployment also have the time of their last update.
 struct Conditions {
@@ -72,16 +73,46 @@ fn has_progressed(old: DeploymentStatus<'_>, new: DeploymentStatus<'_>) -> bool 
         || outdated(new) < outdated(old)
 }
 
-fn check_paused(rollout: &Rollout<'_>, conditions: &mut Conditions) {
-    let reason = conditions.progress_reason().to_owned();
-    if deadline_s(rollout.deployment).is_none() || reason == TIMED_OUT {
-        return;
+/// Writes only the conditions, and the revision of the current set.
+fn write_conditions(
+    rollout: &Rollout<'_>,
+    conditions: Conditions,
+    current: Option<ReplicaSet<'_>>,
+) -> Action {
+    let mut changed = rollout.deployment.to_json();
+    if let Some(revision) = current.and_then(|set| set.meta().annotation(history::REVISION)) {
+        meta::of_mut(&mut changed).set_annotation(history::REVISION, revision);
     }
-    if rollout.is_paused() && reason != PAUSED {
-        conditions.set(PROGRESSING, "Unknown", PAUSED, "Deployment is paused", false);
-    } else if !rollout.is_paused() && reason == PAUSED {
-        conditions.set(PROGRESSING, "Unknown", "DeploymentResumed", "Deployment is resumed", false);
+    DeploymentMut::of(&mut changed).status().conditions().set_json(conditions.list.into());
+    Action::status(Kind::Deployment, changed)
+}
+
+/// Shows that the deployment was paused or resumed, so that the time between does not count against its deadline.
+pub(super) fn note_pause(now: Now, rollout: &Rollout<'_>) -> Option<Action> {
+    deadline_s(rollout.deployment).filter(|_| !rollout.deployment.is_terminating())?;
+    let mut conditions = Conditions::of(rollout.deployment, now);
+    let (reason, message) = match (conditions.progress_reason(), rollout.is_paused()) {
+        (PAUSED, false) => (RESUMED, "Deployment is resumed"),
+        (TIMED_OUT | PAUSED, _) | (_, false) => return None,
+        (_, true) => (PAUSED, "Deployment is paused"),
+    };
+    conditions.set(PROGRESSING, "Unknown", reason, message, false);
+    Some(write_conditions(rollout, conditions, None))
+}
+
+/// Shows the revision of a current set that existed already, and starts the deadline if none runs.
+pub(super) fn note_current_set(now: Now, rollout: &Rollout<'_>) -> Option<Action> {
+    let (deployment, set) = (rollout.deployment, rollout.current?);
+    let mut conditions = Conditions::of(deployment, now);
+    if deadline_s(deployment).is_some() && conditions.find(PROGRESSING).is_none() {
+        let message = format!("Found new replica set \"{}\"", set.meta().name());
+        conditions.set(PROGRESSING, "True", "FoundNewReplicaSet", &message, false);
+    } else if deployment.meta().annotation(history::REVISION)
+        == Some(set.meta().annotation(history::REVISION)?)
+    {
+        return None;
     }
+    Some(write_conditions(rollout, conditions, Some(set)))
 }
 
 fn replica_counts(rollout: &Rollout<'_>) -> Value {
@@ -104,14 +135,13 @@ fn replica_counts(rollout: &Rollout<'_>) -> Value {
     status
 }
 
-/// Adds the status to the plan if it has changed. `checks_progress` is false while the rollout is paused or being
-/// scaled; then missing progress is not reported.
+/// Adds the status to the plan if it has changed. `checks_progress` is false while the deployment is paused, scaled or
+/// deleted; then neither missing progress nor failures of its sets are reported.
 pub(super) fn sync(plan: &mut Plan, now: Now, rollout: &Rollout<'_>, checks_progress: bool) {
     let deployment = rollout.deployment;
     let mut conditions = Conditions::of(deployment, now);
     let mut status = replica_counts(rollout);
     let counts = DeploymentStatus::of(&status);
-    check_paused(rollout, &mut conditions);
     if counts.available_replicas() >= rollout.replicas - rollout.unavailable_max {
         let message = "Deployment has minimum availability.";
         conditions.set("Available", "True", "MinimumReplicasAvailable", message, false);
@@ -121,13 +151,13 @@ pub(super) fn sync(plan: &mut Plan, now: Now, rollout: &Rollout<'_>, checks_prog
     }
     if checks_progress {
         check_progress(&mut conditions, rollout, counts);
-    }
-    copy_failure(&mut conditions, rollout);
-    if let Some(seconds) = next_check_in_s(&conditions, rollout, counts) {
-        plan.wake_in_s(seconds);
+        copy_failure(&mut conditions, rollout);
+        if let Some(seconds) = next_check_in_s(&conditions, rollout, counts) {
+            plan.wake_in_s(seconds);
+        }
     }
     DeploymentStatusMut::of(&mut status).conditions().set_json(conditions.list.into());
-    plan.actions.extend(write(rollout, status));
+    plan.set_status(deployment, status);
 }
 
 /// Sets `Progressing`: complete, in progress, or failed.
@@ -147,10 +177,6 @@ fn check_progress(conditions: &mut Conditions, rollout: &Rollout<'_>, status: De
         conditions.set(PROGRESSING, "True", AVAILABLE, &message, false);
     } else if has_progressed(rollout.deployment.status(), status) {
         conditions.set(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{subject} is progressing."), true);
-    } else if conditions.find(PROGRESSING).is_none() && rollout.current.is_some() {
-        let message =
-            format!("Found new replica set \"{}\"", rollout.current.map_or("", |set| set.meta().name()));
-        conditions.set(PROGRESSING, "True", "FoundNewReplicaSet", &message, false);
     } else if conditions
         .find(PROGRESSING)
         .is_some_and(|known| stuck_in_s(known, deadline_s, conditions.now) <= 0)
@@ -177,7 +203,7 @@ fn next_check_in_s(
 ) -> Option<i64> {
     let deadline_s = deadline_s(rollout.deployment)?;
     let known = conditions.find(PROGRESSING)?;
-    if rollout.is_paused() || is_complete(rollout, status) || conditions.progress_reason() == TIMED_OUT {
+    if is_complete(rollout, status) || conditions.progress_reason() == TIMED_OUT {
         return None;
     }
     Some(stuck_in_s(known, deadline_s, conditions.now)).filter(|seconds| *seconds != i64::MAX)
@@ -188,7 +214,9 @@ fn copy_failure(conditions: &mut Conditions, rollout: &Rollout<'_>) {
     const FAILURE: &str = "ReplicaFailure";
     let sets = rollout.current.into_iter().chain(rollout.old.iter().copied());
     let found = sets.into_iter().find_map(|set| set.condition(FAILURE));
+    let is_shown = |reason: &str| conditions.find(FAILURE).is_some_and(|shown| shown.reason() == reason);
     match found {
+        Some(found) if is_shown(found.reason()) => {}
         Some(found) => {
             let mut copied = found.json().clone();
             DeploymentConditionMut::of(&mut copied)
@@ -208,40 +236,17 @@ pub(super) fn refused(now: Now, rollout: &Rollout<'_>, message: &str) -> Option<
         return None;
     }
     conditions.set(PROGRESSING, "False", REASON, message, false);
-    let mut changed = rollout.deployment.to_json();
-    DeploymentMut::of(&mut changed).status().conditions().set_json(json!(conditions.list));
-    Some(Action::status(Kind::Deployment, changed))
+    Some(write_conditions(rollout, conditions, None))
 }
 
 /// The deployment's status right after its new replica set was created.
 pub(super) fn created(now: Now, rollout: &Rollout<'_>, set: ReplicaSet<'_>) -> Action {
     let mut conditions = Conditions::of(rollout.deployment, now);
-    if deadline_s(rollout.deployment).is_some() {
+    // As upstream, a rolling update that begins with the end of a pause shows that until it makes progress.
+    let is_resumed = conditions.progress_reason() == RESUMED && !is_recreated(rollout.deployment);
+    if deadline_s(rollout.deployment).is_some() && !is_resumed {
         let message = format!("Created new replica set \"{}\"", set.meta().name());
         conditions.set(PROGRESSING, "True", "NewReplicaSetCreated", &message, false);
     }
-    let mut changed = rollout.deployment.to_json();
-    if let Some(revision) = set.meta().annotation(history::REVISION) {
-        meta::of_mut(&mut changed).set_annotation(history::REVISION, revision);
-    }
-    DeploymentMut::of(&mut changed).status().conditions().set_json(json!(conditions.list));
-    Action::status(Kind::Deployment, changed)
-}
-
-/// The status together with the revision, which is in the metadata.
-fn write(rollout: &Rollout<'_>, status: Value) -> Option<Action> {
-    let deployment = rollout.deployment;
-    let revision = history::current_revision(rollout);
-    let is_shown = match &revision {
-        Some(revision) => deployment.meta().annotation(history::REVISION) == Some(revision),
-        None => true,
-    };
-    if is_shown && deployment.has_status(&status) {
-        return None;
-    }
-    let mut changed = deployment.with_status(status);
-    if let Some(revision) = revision {
-        meta::of_mut(&mut changed).set_annotation(history::REVISION, &revision);
-    }
-    Some(Action::status(Kind::Deployment, changed))
+    write_conditions(rollout, conditions, Some(set))
 }

@@ -1,6 +1,6 @@
 //! Reads the number of replicas of custom workloads from their scale subresource.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use apimachinery::meta::OwnerReference;
 use apimachinery::views::autoscalingv1::Scale;
@@ -25,6 +25,8 @@ pub(super) enum ScaleError {
     UnknownKind { api_version: String, kind: String },
     #[error("{0} does not implement the scale subresource")]
     NoScale(String),
+    #[error("found no controllers for pod {0:?}")]
+    NoController(String),
 }
 
 impl Workload {
@@ -47,33 +49,33 @@ async fn has_scale(client: &Client, resource: &ApiResource) -> Result<bool, Erro
     Ok(APIResourceList::of(&document).resources().iter().any(|known| known.name() == scale))
 }
 
-/// Replicas by uid. The inner error is for the budget's status.
+/// The sum of the replicas of workloads, each of which comes with one of its pods. The inner error is for the budget's status.
 pub(super) async fn replicas(
     client: &Client,
     served: &Served,
     namespace: &str,
-    workloads: BTreeSet<Workload>,
-) -> Result<Result<BTreeMap<String, i64>, ScaleError>, Error> {
-    let mut replicas = BTreeMap::new();
-    for workload in workloads {
+    workloads: BTreeMap<Workload, String>,
+) -> Result<Result<i64, ScaleError>, Error> {
+    let mut replicas = 0;
+    for (workload, pod) in workloads {
         let Some(resource) = served.find_kind(&workload.api_version, &workload.kind) else {
             let Workload { api_version, kind, .. } = workload;
             return Ok(Err(ScaleError::UnknownKind { api_version, kind }));
         };
-        let api = client.api(&resource.group, &resource.version, &resource.plural);
-        let api = if resource.namespaced { api.namespace(namespace) } else { api };
+        let api = client.api(&resource.group, &resource.version, &resource.plural).namespace(namespace);
         let scale: Value = match api.get_subresource(&workload.name, "scale").await {
             Ok(scale) => scale,
             Err(error) if !error.is_not_found() => return Err(error),
-            Err(_) if has_scale(client, resource).await? => continue, // the workload is gone
+            Err(_) if has_scale(client, resource).await? => Value::Null, // the workload is gone
             Err(_) => {
                 let name = format!("{}.{}", resource.plural, resource.group);
                 return Ok(Err(ScaleError::NoScale(name.trim_end_matches('.').to_owned())));
             }
         };
-        if meta::of(&scale).uid() == workload.uid {
-            replicas.insert(workload.uid, Scale::of(&scale).spec().replicas());
+        if meta::of(&scale).uid() != workload.uid {
+            return Ok(Err(ScaleError::NoController(pod)));
         }
+        replicas += Scale::of(&scale).spec().replicas();
     }
     Ok(Ok(replicas))
 }

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use apimachinery::views::autoscalingv2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler};
 use reconciler::prelude::*;
 
+use super::replica_calculator::{ratio, times};
+
 /// Source: upstream's default of `--horizontal-pod-autoscaler-downscale-stabilization`.
 const DOWNSCALE_STABILIZATION_S: i64 = 300;
 /// The longest window and period that the API allows.
@@ -107,11 +109,13 @@ impl ScalingHistory {
         };
         let (up, down) =
             (rules(behavior.scale_up(), 0), rules(behavior.scale_down(), DOWNSCALE_STABILIZATION_S));
-        let stable = self.stable(&up, &down, current, wanted, now_ms);
+        // Without a behavior, the highest recent recommendation counts even above the current size.
+        let from = if behavior.is_set() { current } else { i64::MAX };
+        let stable = self.stable(&up, &down, from, wanted, now_ms);
         self.recommended.push((now_ms, wanted));
         let able = match stable == wanted {
             true => STEADY,
-            false if wanted >= current => SCALE_UP_STABILIZED,
+            false if wanted >= from => SCALE_UP_STABILIZED,
             false => SCALE_DOWN_STABILIZED,
         };
         let min = scaler.spec().min_replicas().unwrap_or(1);
@@ -195,7 +199,7 @@ impl ScalingHistory {
         let allowed = policies.iter().map(|policy| {
             let (before, value) = (self.size_before(policy, current, now_ms), policy.value());
             match policy.type_() {
-                "Percent" => (before * (100 + value) + 99) / 100,
+                "Percent" => times(1.0 + ratio(value, 100), before),
                 _ => before + value,
             }
         });
@@ -212,7 +216,7 @@ impl ScalingHistory {
         let allowed = policies.iter().map(|policy| {
             let (before, value) = (self.size_before(policy, current, now_ms), policy.value());
             match policy.type_() {
-                "Percent" => before * (100 - value) / 100,
+                "Percent" => -times(ratio(value, 100) - 1.0, before), // rounded down
                 _ => before - value,
             }
         });

@@ -4,7 +4,7 @@
 //! (replica_calculator.rs).
 
 use apimachinery::Value;
-use apimachinery::quantity::Quantity;
+use apimachinery::quantity::{Format, Quantity};
 use apimachinery::views::autoscalingv2::{
     ExternalMetricSource, MetricIdentifier, MetricSpec, MetricTarget, MetricValueStatusMut,
     ObjectMetricSource, PodsMetricSource,
@@ -68,23 +68,24 @@ impl MetricReader<'_> {
 
     /// Returns only the current value of the status.
     async fn resource(&self, name: &str, container: Option<&str>, target: MetricTarget<'_>) -> Read {
-        let (kind, what) =
-            if container.is_some() { ("container", "container resource") } else { ("resource", "resource") };
-        let (container, percent) = (container.unwrap_or_default(), target.average_utilization());
+        let (subject, what) = match container {
+            Some(container) => (format!("{container} container"), "container resource"),
+            None => (format!("{name} resource"), "resource"),
+        };
+        let step = format!("failed to get {subject} metric value");
+        let (container, is_average) = (container.unwrap_or_default(), target.average_value().is_set());
+        let percent = target.average_utilization().filter(|_| !is_average);
         let measure = if percent.is_some() { "utilization" } else { "usage" };
         let failed = |why: String| InvalidMetric {
-            step: format!("failed to get {name} {kind} metric value"),
+            step: step.clone(),
             cause: format!("failed to get {name} {measure}: {why}"),
         };
         let samples = self.metrics.resource(&self.workload.pods, self.selector, container, name).await;
         let samples =
             samples.map_err(|why| failed(format!("unable to get metrics for resource {name}: {why}")))?;
-        let is_cpu = name == "cpu";
         let (proposal, title) = match percent {
             Some(percent) => (
-                replica_calculator::requests(&self.workload.pods, container, name).and_then(|requests| {
-                    replica_calculator::by_utilization(self.workload, samples, &requests, percent, is_cpu)
-                }),
+                replica_calculator::by_utilization(self.workload, samples, container, name, percent),
                 format!("{name} {what} utilization (percentage of request)"),
             ),
             None => (
@@ -92,13 +93,19 @@ impl MetricReader<'_> {
                     self.workload,
                     samples,
                     millis(target.average_value()),
-                    is_cpu,
+                    name == "cpu",
                 ),
-                format!("{name} {what}"),
+                format!("{name} resource"),
             ),
         };
         let proposal = proposal.map_err(|why| failed(why.to_string()))?;
-        let mut current = json!({"averageValue": quantity(proposal.used)});
+        let used = match name {
+            "memory" if proposal.used % 1000 == 0 => {
+                Quantity::from_units(proposal.used / 1000, Format::BinarySi)
+            }
+            _ => Quantity::from_millis(proposal.used),
+        };
+        let mut current = json!({"averageValue": used.to_string()});
         if percent.is_some() {
             MetricValueStatusMut::of(&mut current).average_utilization().set(proposal.utilization);
         }
@@ -122,8 +129,13 @@ impl MetricReader<'_> {
     }
 
     /// For a total value, or for an average per pod.
-    fn propose(&self, target: MetricTarget<'_>, used: i64) -> Result<(i64, Value), CalculationError> {
-        if target.average_value().is_set() {
+    fn propose(
+        &self,
+        target: MetricTarget<'_>,
+        is_average: bool,
+        used: i64,
+    ) -> Result<(i64, Value), CalculationError> {
+        if is_average {
             let proposal = replica_calculator::by_share(self.workload, used, millis(target.average_value()));
             return Ok((proposal.replicas, json!({"averageValue": quantity(proposal.used)})));
         }
@@ -133,14 +145,27 @@ impl MetricReader<'_> {
 
     async fn object(&self, source: ObjectMetricSource<'_>) -> Read {
         let (metric, object) = (source.metric(), source.described_object());
-        let failed = |cause| InvalidMetric { step: "failed to get object metric value".to_owned(), cause };
+        let (target, mut step) = (source.target(), "failed to get object metric value".to_owned());
+        let is_average = match target.type_() {
+            "Value" if target.value().is_set() => false,
+            "AverageValue" if target.average_value().is_set() => true,
+            _ => {
+                let cause = "invalid object metric source: neither a value target nor an average value target was set";
+                return Err(InvalidMetric { step, cause: cause.to_owned() });
+            }
+        };
+        if is_average {
+            step += &format!(": failed to get {} object metric", metric.name());
+        }
+        let failed = |cause| InvalidMetric { step: step.clone(), cause };
+        // The order of the parts is upstream's.
         let used = self.metrics.of_object(metric, object).await.map_err(|why| {
-            let place = format!("{}/{}", self.metrics.namespace, object.name());
-            failed(format!("unable to get metric {}: {why} on {} {place}", metric.name(), object.kind()))
+            let place = format!("{} on {} {}", object.kind(), self.metrics.namespace, object.name());
+            failed(format!("unable to get metric {}: {place}/{why}", metric.name()))
         })?;
         let (replicas, current) =
-            self.propose(source.target(), used).map_err(|why| failed(why.to_string()))?;
-        let title = match source.target().average_value().is_set() {
+            self.propose(target, is_average, used).map_err(|why| failed(why.to_string()))?;
+        let title = match is_average {
             true => titled(metric),
             false => format!("{} metric {}", object.kind(), metric.name()),
         };
@@ -150,8 +175,11 @@ impl MetricReader<'_> {
 
     async fn external(&self, source: ExternalMetricSource<'_>) -> Read {
         let (metric, name) = (source.metric(), source.metric().name());
-        let failed =
-            |cause| InvalidMetric { step: format!("failed to get {name} external metric value"), cause };
+        let is_average = source.target().average_value().is_set();
+        let what =
+            if is_average { format!("{name} external metric") } else { format!("external metric {name}") };
+        let step = format!("failed to get {name} external metric value: failed to get {what}");
+        let failed = |cause| InvalidMetric { step: step.clone(), cause };
         let used = self.metrics.external(metric).await.map_err(|why| {
             let selector = selectors::go_string(metric.selector());
             failed(format!(
@@ -160,7 +188,7 @@ impl MetricReader<'_> {
             ))
         })?;
         let (replicas, current) =
-            self.propose(source.target(), used).map_err(|why| failed(why.to_string()))?;
+            self.propose(source.target(), is_average, used).map_err(|why| failed(why.to_string()))?;
         let status = json!({"metric": metric.json(), "current": current});
         Ok((replicas, titled(metric), json!({"type": "External", "external": status})))
     }

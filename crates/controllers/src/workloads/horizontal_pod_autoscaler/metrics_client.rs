@@ -160,8 +160,11 @@ impl MetricsClient {
         };
         let path = format!("{}/pods", self.namespace);
         let found = self.get::<PodMetrics>(RESOURCES, version, &path, &[("labelSelector", selector)]).await;
-        let mut samples = Samples::new();
-        for pod in found.map_err(failed)? {
+        let (found, mut samples) = (found.map_err(failed)?, Samples::new());
+        if found.is_empty() {
+            return Err(MetricsError::Empty("resource"));
+        }
+        for pod in found {
             let counted = pod.containers.iter().flatten();
             let counted = counted.filter(|known| container.is_empty() || known.name == container);
             let amounts: Option<Vec<i64>> =
@@ -175,10 +178,7 @@ impl MetricsClient {
                 samples.insert(pod.metadata.name, sample);
             }
         }
-        match samples.is_empty() {
-            true => Err(MetricsError::Empty("resource")),
-            false => Ok(samples),
-        }
+        Ok(samples)
     }
 
     async fn custom(&self, path: &str, query: &[(&str, &str)]) -> Result<Vec<MetricValue>, MetricsError> {
@@ -217,8 +217,9 @@ impl MetricsClient {
     ) -> Result<i64, MetricsError> {
         let (kind, name) = (object.kind(), encoded(object.name()));
         let metric_name = encoded(metric.name());
-        let path = if kind == "Namespace" {
-            format!("{name}/metrics/{metric_name}")
+        // An autoscaler may read the metrics of no namespace but its own.
+        let path = if kind == "Namespace" && !object.api_version().contains('/') {
+            format!("{}/metrics/{metric_name}", self.namespace)
         } else {
             let Some(resource) = self.served.find_kind(object.api_version(), kind) else {
                 return Err(MetricsError::UnknownKind {
@@ -242,7 +243,7 @@ impl MetricsClient {
         let found = found.map_err(|error| MetricsError::Fetch("external", error))?;
         match found.is_empty() {
             true => Err(MetricsError::Empty("external")),
-            false => Ok(found.iter().map(|found| millis(&found.value)).sum()),
+            false => Ok(found.iter().map(|found| millis(&found.value)).fold(0, i64::saturating_add)),
         }
     }
 }

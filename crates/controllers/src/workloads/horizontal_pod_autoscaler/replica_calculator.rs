@@ -64,6 +64,12 @@ pub(super) struct Proposal {
 pub(super) enum CalculationError {
     #[error("missing request for {resource} in container {container} of Pod {pod}")]
     MissingRequest { resource: String, container: String, pod: String },
+    #[error("missing pod-level request for {resource} in Pod {pod}")]
+    MissingPodRequest { resource: String, pod: String },
+    #[error("container {container} not found in Pod {pod}")]
+    NoContainer { container: String, pod: String },
+    #[error("unable to calculate ready pods: no pods returned by selector while calculating replica count")]
+    NoPodsToCount,
     #[error("no pods returned by selector while calculating replica count")]
     NoPods,
     #[error("did not receive metrics for targeted pods (pods might be unready)")]
@@ -73,11 +79,9 @@ pub(super) enum CalculationError {
 }
 
 /// The ratios of usage to target that change nothing: `spec.behavior` may set a tolerance for each direction.
-#[allow(clippy::cast_precision_loss)] // far below 2^53
 pub(super) fn tolerated(scaler: HorizontalPodAutoscaler<'_>) -> RangeInclusive<f64> {
-    let tolerance = |rules: HPAScalingRules<'_>| {
-        rules.tolerance().option().map_or(TOLERANCE, |set| millis(set) as f64 / 1000.0)
-    };
+    let tolerance =
+        |rules: HPAScalingRules<'_>| rules.tolerance().amount().map_or(TOLERANCE, |set| set.to_f64());
     let behavior = scaler.spec().behavior();
     1.0 - tolerance(behavior.scale_down())..=1.0 + tolerance(behavior.scale_up())
 }
@@ -88,46 +92,48 @@ pub(super) fn millis(quantity: Quantity<'_>) -> i64 {
 }
 
 #[allow(clippy::cast_precision_loss)] // amounts far below 2^53
-fn ratio(used: i64, target: i64) -> f64 {
+pub(super) fn ratio(used: i64, target: i64) -> f64 {
     if target == 0 { 0.0 } else { used as f64 / target as f64 }
 }
 
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)] // replicas are small numbers
-fn times(ratio: f64, pods: i64) -> i64 {
+pub(super) fn times(ratio: f64, pods: i64) -> i64 {
     (ratio * pods as f64).ceil() as i64
 }
 
 /// The requests of each pod, or of one of its containers, in thousandths.
-pub(super) fn requests(
+fn requests(
     pods: &[Pod<'_>],
     container: &str,
     resource: &str,
 ) -> Result<BTreeMap<String, i64>, CalculationError> {
-    let mut requests = BTreeMap::new();
-    for pod in pods {
-        let name = pod.meta().name();
-        if container.is_empty()
-            && let Some(of_pod) = pod.spec().resources().requests().get(resource)
-        {
-            requests.insert(name.to_owned(), millis(of_pod));
-            continue;
-        }
-        let sidecars = pod.spec().init_containers().iter();
-        let sidecars = sidecars.filter(|container| container.restart_policy() == Some("Always"));
-        let mut sum = 0;
-        for known in pod.spec().containers().iter().chain(sidecars) {
-            if !container.is_empty() && known.name() != container {
-                continue;
-            }
-            let Some(amount) = known.resources().requests().get(resource) else {
-                let (resource, container) = (resource.to_owned(), known.name().to_owned());
-                return Err(CalculationError::MissingRequest { resource, container, pod: name.to_owned() });
-            };
-            sum += millis(amount);
-        }
-        requests.insert(name.to_owned(), sum);
+    pods.iter().map(|pod| Ok((pod.meta().name().to_owned(), request(*pod, container, resource)?))).collect()
+}
+
+fn request(pod: Pod<'_>, container: &str, resource: &str) -> Result<i64, CalculationError> {
+    let (spec, name) = (pod.spec(), || pod.meta().name().to_owned());
+    let sidecars =
+        spec.init_containers().iter().filter(|container| container.restart_policy() == Some("Always"));
+    let all = spec.containers().iter().chain(sidecars);
+    let amounts: Vec<_> = (all.filter(|known| container.is_empty() || known.name() == container))
+        .map(|known| known.resources().requests().get(resource).map(millis).ok_or(known.name()))
+        .collect();
+    if container.is_empty() && !spec.resources().requests().is_empty() {
+        let of_containers = amounts.into_iter().flatten().reduce(i64::saturating_add);
+        let amount = spec.resources().requests().get(resource).map(millis).or(of_containers);
+        return amount.ok_or_else(|| CalculationError::MissingPodRequest {
+            resource: resource.to_owned(),
+            pod: name(),
+        });
     }
-    Ok(requests)
+    if amounts.is_empty() {
+        return Err(CalculationError::NoContainer { container: container.to_owned(), pod: name() });
+    }
+    amounts.into_iter().sum::<Result<i64, &str>>().map_err(|container| CalculationError::MissingRequest {
+        resource: resource.to_owned(),
+        container: container.to_owned(),
+        pod: name(),
+    })
 }
 
 /// Pods grouped by the available data.
@@ -234,11 +240,12 @@ fn sums(samples: &Samples, requests: &BTreeMap<String, i64>) -> Result<(i64, i64
 pub(super) fn by_utilization(
     workload: &Workload<'_>,
     mut samples: Samples,
-    requests: &BTreeMap<String, i64>,
+    container: &str,
+    resource: &str,
     percent: i64,
-    is_cpu: bool,
 ) -> Result<Proposal, CalculationError> {
-    let groups = group(workload, &mut samples, is_cpu)?;
+    let groups = group(workload, &mut samples, resource == "cpu")?;
+    let requests = &requests(&workload.pods, container, resource)?;
     let (used, requested, count) = sums(&samples, requests)?;
     let (utilization, used) = (used * 100 / requested, used / count);
     let compare = |samples: &Samples| {
@@ -277,8 +284,8 @@ pub(super) fn by_total(
     if workload.spec_replicas == 0 {
         return Ok(Proposal { replicas: times(ratio, 1), utilization: 0, used });
     }
-    if workload.pods.is_empty() {
-        return Err(CalculationError::NoPods);
+    if workload.pods.is_empty() && !workload.tolerates(ratio) {
+        return Err(CalculationError::NoPodsToCount);
     }
     let serves = |pod: &&Pod<'_>| pod.status().phase() == "Running" && pod.is_ready();
     let ready = to_i64(workload.pods.iter().filter(serves).count());
@@ -291,7 +298,7 @@ pub(super) fn by_share(workload: &Workload<'_>, used: i64, target: i64) -> Propo
     let status_replicas = workload.status_replicas.max(1);
     let is_right = workload.status_replicas > 0 && workload.tolerates(ratio(used, target * status_replicas));
     let replicas = if is_right { workload.status_replicas } else { times(ratio(used, target), 1) };
-    Proposal { replicas, utilization: 0, used: (used + status_replicas - 1) / status_replicas }
+    Proposal { replicas, utilization: 0, used: used.saturating_add(status_replicas - 1) / status_replicas }
 }
 
 #[cfg(test)]
@@ -320,7 +327,6 @@ mod tests {
                 "status": {"phase": phase, "startTime": "1970-01-01T00:00:00Z", "conditions": [ready]}})));
         }
         let pods: Vec<Pod<'_>> = found.iter().map(|pod| Pod::of(pod)).collect();
-        let requests = requests(&pods, "", "cpu")?;
         let workload = Workload {
             tolerated: tolerated(HorizontalPodAutoscaler::of(&Value::Null)),
             spec_replicas: to_i64(pods.len()),
@@ -328,7 +334,7 @@ mod tests {
             pods,
             now_s: 1000,
         };
-        by_utilization(&workload, samples, &requests, target, true).map(|proposal| proposal.replicas)
+        by_utilization(&workload, samples, "", "cpu", target).map(|proposal| proposal.replicas)
     }
 
     #[test]

@@ -8,8 +8,9 @@ use apimachinery::views::batchv1::{Job, JobCondition, JobStatusMut};
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
+use super::failure_policy::{self, Outcome};
 use super::tally::Tally;
-use super::{condition, indexes, is_indexed, restarts};
+use super::{condition, has_failed, indexes, is_indexed};
 use crate::workloads::to_i64;
 
 #[derive(Debug, PartialEq)]
@@ -27,27 +28,25 @@ fn success(reason: &str, message: &str) -> Option<Completion> {
     Some(Completion { succeeded: true, reason: reason.to_owned(), message: message.to_owned() })
 }
 
-pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, active: &[Pod<'_>], now: Now) -> Option<Completion> {
-    for (kind, succeeded) in [("FailureTarget", false), ("SuccessCriteriaMet", true)] {
+pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) -> Option<Completion> {
+    for (kind, succeeded) in [("SuccessCriteriaMet", true), ("FailureTarget", false)] {
         if let Some(known) = job.condition(kind).filter(|known| known.status() == "True") {
             let (reason, message) = (known.reason().to_owned(), known.message().to_owned());
             return Some(Completion { succeeded, reason, message });
         }
     }
-    if let Some(why) = &tally.fails_job {
-        return failure("PodFailurePolicy", why);
+    for pod in pods.iter().filter(|pod| has_failed(job, **pod)) {
+        if let Outcome::FailJob(why) = failure_policy::apply(job, *pod) {
+            return failure("PodFailurePolicy", &why);
+        }
     }
     let limit = job.spec().backoff_limit().unwrap_or(6);
     let restarts_in_place = job.spec().template().spec().restart_policy() == "OnFailure";
-    let restarted = if restarts_in_place { restarts(active) } else { 0 };
-    if tally.all_failed() > limit || restarted > 0 && restarted >= limit {
+    let restarted = if restarts_in_place { restarts(pods) } else { 0 };
+    if tally.failed > limit || restarted > 0 && restarted >= limit {
         return failure("BackoffLimitExceeded", "Job has reached the specified backoff limit");
     }
-    let deadline = job.spec().active_deadline_seconds().zip(job.status().start_time().unix_s());
-    if deadline.is_some_and(|(limit_s, started_s)| started_s + limit_s <= now.wall_s)
-        && job.spec().suspend() != Some(true)
-        && !job.is_true("Suspended")
-    {
+    if deadline_s(job).is_some_and(|deadline_s| deadline_s <= now.wall_s) {
         return failure("DeadlineExceeded", "Job was active longer than specified deadline");
     }
     if is_indexed(job)
@@ -55,11 +54,26 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, active: &[Pod<'_>], now: Now) 
     {
         return Some(completion);
     }
-    let reached = match job.spec().completions() {
-        Some(completions) => tally.succeeded() >= completions,
-        None => tally.succeeded() > 0 && active.is_empty(),
-    };
+    let reached =
+        tally.succeeded >= job.spec().completions().unwrap_or(1) && !pods.iter().any(|pod| pod.is_active());
     if reached { success("CompletionsReached", "Reached expected number of succeeded pods") } else { None }
+}
+
+/// The time at which a running job fails.
+pub(super) fn deadline_s(job: Job<'_>) -> Option<i64> {
+    // Earlier releases kept the start of a suspended job, so it counts only once the job is resumed.
+    let runs = job.spec().suspend() != Some(true) && !job.is_true("Suspended");
+    let started_s = job.status().start_time().unix_s().filter(|_| runs)?;
+    Some(started_s.saturating_add(job.spec().active_deadline_seconds()?))
+}
+
+/// Restarts of containers, which count as failures for `restartPolicy: OnFailure`.
+fn restarts(pods: &[Pod<'_>]) -> i64 {
+    let running =
+        pods.iter().map(|pod| pod.status()).filter(|status| matches!(status.phase(), "Pending" | "Running"));
+    let statuses =
+        running.flat_map(|status| status.container_statuses().iter().chain(status.init_container_statuses()));
+    statuses.map(|status| status.restart_count()).sum()
 }
 
 fn of_indexes(job: Job<'_>, tally: &Tally<'_>) -> Option<Completion> {
@@ -70,24 +84,20 @@ fn of_indexes(job: Job<'_>, tally: &Tally<'_>) -> Option<Completion> {
             "Job has exceeded the specified maximal number of failed indexes",
         );
     }
-    for (position, rule) in job.spec().success_policy().rules().iter().enumerate() {
-        let wanted = rule.succeeded_indexes().unwrap_or_default();
-        let counted = match wanted {
-            "" => tally.completed.len(),
-            wanted => indexes::ranges(wanted).map(|range| tally.completed.range(range).count()).sum(),
-        };
-        let needed = rule.succeeded_count().unwrap_or_else(|| {
-            indexes::ranges(wanted).map(|range| range.end().saturating_sub(range.start() - 1)).sum()
-        });
-        if i64::try_from(counted).is_ok_and(|counted| counted >= needed) {
-            return success("SuccessPolicy", &format!("Matched rules at index {position}"));
-        }
-    }
-    let ended = failed + to_i64(tally.completed.len());
-    if failed > 0 && ended >= job.spec().completions().unwrap_or(0) {
+    let completions = job.spec().completions().unwrap_or(0);
+    if failed > 0 && failed + tally.succeeded >= completions {
         return failure("FailedIndexes", "Job has failed indexes");
     }
-    None
+    let position = job.spec().success_policy().rules().iter().position(|rule| {
+        let needed = rule.succeeded_count().unwrap_or(i64::MAX);
+        let Some(wanted) = rule.succeeded_indexes() else { return tally.succeeded >= needed };
+        let listed: i64 =
+            indexes::ranges(wanted, completions).map(|range| range.end() - range.start() + 1).sum();
+        let found =
+            indexes::ranges(wanted, completions).flat_map(|range| tally.completed.range(range)).count();
+        found > 0 && to_i64(found) >= needed.min(listed)
+    })?;
+    success("SuccessPolicy", &format!("Matched rules at index {position}"))
 }
 
 impl Completion {

@@ -16,9 +16,6 @@ pub(super) enum Outcome {
 
 /// The first matching rule decides; without one the failure is counted.
 pub(super) fn apply(job: Job<'_>, pod: Pod<'_>) -> Outcome {
-    if !pod.is_finished() {
-        return Outcome::Count;
-    }
     for (index, rule) in job.spec().pod_failure_policy().rules().iter().enumerate() {
         let action = rule.action();
         let subject = format!("{}/{}", pod.meta().namespace(), pod.meta().name());
@@ -52,11 +49,12 @@ fn exit_code<'a>(rule: PodFailurePolicyOnExitCodesRequirement<'_>, pod: Pod<'a>)
 }
 
 fn condition<'a>(rule: PodFailurePolicyRule<'a>, pod: Pod<'_>) -> Option<&'a str> {
-    let mut patterns = rule.on_pod_conditions().iter();
-    let found = patterns.find(|pattern| {
-        pod.condition(pattern.type_()).is_some_and(|condition| condition.status() == pattern.status())
+    let mut found = pod.conditions().iter().filter_map(|condition| {
+        let mut patterns = rule.on_pod_conditions().iter();
+        patterns
+            .find(|pattern| (pattern.type_(), pattern.status()) == (condition.type_(), condition.status()))
     });
-    found.map(|pattern| pattern.type_())
+    found.next().map(|pattern| pattern.type_())
 }
 
 #[cfg(test)]

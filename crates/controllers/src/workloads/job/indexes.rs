@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-pub(super) fn parse(text: &str) -> BTreeSet<i64> {
-    ranges(text).flatten().collect()
+/// Those below `completions`, which may have been lowered.
+pub(super) fn parse(text: &str, completions: i64) -> BTreeSet<i64> {
+    ranges(text, completions).flatten().collect()
 }
 
 /// A text from a user can contain billions of indexes.
-pub(super) fn ranges(text: &str) -> impl Iterator<Item = RangeInclusive<i64>> {
-    let range = |part: &str| {
+pub(super) fn ranges(text: &str, completions: i64) -> impl Iterator<Item = RangeInclusive<i64>> {
+    let range = move |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        Some(first.trim().parse::<i64>().ok()?..=last.trim().parse().ok()?)
+        Some(first.trim().parse::<i64>().ok()?..=last.trim().parse::<i64>().ok()?.min(completions - 1))
     };
     text.split(',').filter_map(range).filter(|range| !range.is_empty())
 }
@@ -39,7 +40,7 @@ mod tests {
     #[test]
     fn indexes_survive_a_round_trip() {
         for text in ["", "0", "0,1", "1,3-5,7", "0-99"] {
-            assert_eq!(format(&parse(text)), text);
+            assert_eq!(format(&parse(text, 100)), text);
         }
     }
 }

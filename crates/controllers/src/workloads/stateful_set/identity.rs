@@ -1,10 +1,12 @@
 //! The identity of a StatefulSet's pod: its name, its host name and its claims.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use apimachinery::views::appsv1::{
     ControllerRevision, StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy,
 };
 use apimachinery::views::corev1::{
-    PersistentVolumeClaim, PersistentVolumeClaimMut, Pod, PodMut, PodTemplateSpec,
+    PersistentVolumeClaim, PersistentVolumeClaimMut, Pod, PodMut, PodSpec, PodTemplateSpec,
 };
 use apimachinery::views::metav1::OwnerReference;
 use apimachinery::{Value, meta};
@@ -14,13 +16,15 @@ use serde_json::json;
 
 use crate::workloads::{history, pod_template};
 
+const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+
 /// The number at the end of a pod's name, if the rest is the set's name.
 pub(super) fn ordinal(set: StatefulSet<'_>, pod_name: &str) -> Option<i64> {
     let (parent, number) = pod_name.rsplit_once('-')?;
     if parent != set.meta().name() || !number.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    number.parse().ok()
+    number.parse::<i32>().ok().map(i64::from)
 }
 
 pub(super) struct Identity<'a> {
@@ -46,33 +50,59 @@ impl Identity<'_> {
         let template = history::template(revision);
         let template = PodTemplateSpec::of(&template);
         let mut pod = pod_template::new_pod(template, self.set);
-        meta::of_mut(&mut pod)
-            .set_name(&name)
-            .set_label("statefulset.kubernetes.io/pod-name", &name)
-            .set_label("apps.kubernetes.io/pod-index", &ordinal.to_string())
-            .set_label(history::OF_POD, revision.meta().name());
+        meta::of_mut(&mut pod).set_name(&name).set_label(history::OF_POD, revision.meta().name());
         PodMut::of(&mut pod).spec().hostname().set(&name);
-        let subdomain = self.set.spec().service_name();
-        if !subdomain.is_empty() {
-            PodMut::of(&mut pod).spec().subdomain().set(subdomain);
+        PodMut::of(&mut pod).spec().subdomain().set(self.set.spec().service_name());
+        self.set_labels(ordinal, &mut pod);
+        self.set_volumes(ordinal, template.spec(), &mut pod);
+        pod
+    }
+
+    /// The pod with the label of its name and the volumes of its claims, if it lacks them.
+    pub(super) fn repaired_pod(&self, ordinal: i64, pod: Pod<'_>) -> Option<Value> {
+        let has_label = pod.meta().label(POD_NAME) == Some(pod.meta().name());
+        let mounted = pod.spec().volumes().iter();
+        let mounted: BTreeMap<&str, &str> =
+            mounted.map(|volume| (volume.name(), volume.persistent_volume_claim().claim_name())).collect();
+        let has_volumes = self
+            .claims(ordinal)
+            .all(|(template, claim)| mounted.get(template.meta().name()) == Some(&&*claim));
+        if has_label && has_volumes {
+            return None;
         }
+        let mut repaired = pod.to_json();
+        self.set_labels(ordinal, &mut repaired);
+        if !has_volumes {
+            self.set_volumes(ordinal, pod.spec(), &mut repaired);
+        }
+        Some(repaired)
+    }
+
+    fn set_labels(&self, ordinal: i64, pod: &mut Value) {
+        let name = meta::of(pod).name().to_owned();
+        meta::of_mut(pod)
+            .set_label(POD_NAME, &name)
+            .set_label("apps.kubernetes.io/pod-index", &ordinal.to_string());
+    }
+
+    /// A volume for each claim, and those of `spec` that have other names.
+    fn set_volumes(&self, ordinal: i64, spec: PodSpec<'_>, pod: &mut Value) {
         let of_claim = |(template, claim): (PersistentVolumeClaim<'_>, String)| {
             let source = json!({"claimName": claim});
             json!({"name": template.meta().name(), "persistentVolumeClaim": source})
         };
-        let is_replaced =
-            |name: &str| self.claims(ordinal).any(|(template, _)| template.meta().name() == name);
-        let others = template.spec().volumes().iter().filter(|volume| !is_replaced(volume.name()));
+        let replaced: BTreeSet<&str> =
+            self.claims(ordinal).map(|(template, _)| template.meta().name()).collect();
+        let others = spec.volumes().iter().filter(|volume| !replaced.contains(volume.name()));
         let volumes: Vec<Value> =
             self.claims(ordinal).map(of_claim).chain(others.map(|volume| volume.json().clone())).collect();
         if !volumes.is_empty() {
-            PodMut::of(&mut pod).spec().volumes().set_json(json!(volumes));
+            PodMut::of(pod).spec().volumes().set_json(json!(volumes));
         }
-        pod
     }
 
-    /// Creates the claims that the pod needs.
-    pub(super) fn missing_claims(&self, ordinal: i64) -> Vec<Action> {
+    /// The names of the claims that the pod lacks, each with the action that creates it.
+    pub(super) fn missing_claims(&self, ordinal: i64, with_owners: bool) -> Vec<(String, Action)> {
         let meta = self.set.meta();
         let missing = self
             .claims(ordinal)
@@ -87,15 +117,16 @@ impl Identity<'_> {
                 meta::of_mut(&mut claim).set_label(key, value);
             }
             PersistentVolumeClaimMut::of(&mut claim).status().remove();
-            set_owners(&mut claim, self.owners(None, false));
-            let what =
-                format!("create Claim {name} Pod {} in StatefulSet {}", self.name(ordinal), meta.name());
+            if with_owners {
+                set_owners(&mut claim, self.owners(None, false));
+            }
+            let pod = format!("Pod {} in StatefulSet {}", self.name(ordinal), meta.name());
             let report = Report {
                 regarding: self.set.identity(),
-                done: ("SuccessfulCreate", format!("{what} success")),
-                failed: ("FailedCreate", format!("{what} failed error: {{}}")),
+                done: ("SuccessfulCreate", format!("Create Claim {name} {pod} success")),
+                failed: ("FailedCreate", format!("Create Claim {name} for {pod} failed error: {{}}")),
             };
-            Action::create(Kind::PersistentVolumeClaim, claim).reported(report)
+            (name, Action::create(Kind::PersistentVolumeClaim, claim).reported(report))
         };
         missing.map(create).collect()
     }
@@ -110,15 +141,16 @@ impl Identity<'_> {
         self.set.spec().persistent_volume_claim_retention_policy()
     }
 
-    /// Whether a claim for a new pod is being deleted, or will be because it belongs to the pod's predecessor. The pod
-    /// waits for a new claim.
+    /// Whether a claim for a new pod will be deleted, because it belongs to the pod's predecessor.
     pub(super) fn has_stale_claim(&self, ordinal: i64) -> bool {
         let pod = self.name(ordinal);
-        self.existing_claims(ordinal).any(|claim| {
-            let is_of_pod =
-                claim.object_meta().owner_references().iter().any(|owner| refers_to(owner, Kind::Pod, &pod));
-            claim.is_terminating() || is_of_pod && self.retention().when_scaled() == "Delete"
-        })
+        let mut owners =
+            self.existing_claims(ordinal).flat_map(|claim| claim.object_meta().owner_references());
+        self.retention().when_scaled() == "Delete" && owners.any(|owner| refers_to(owner, Kind::Pod, &pod))
+    }
+
+    pub(super) fn terminating_claim(&self, ordinal: i64) -> Option<&str> {
+        self.existing_claims(ordinal).find(|claim| claim.is_terminating()).map(|claim| claim.meta().name())
     }
 
     /// The owners of a pod's claims according to the retention policy: the set, or a pod that is being scaled down.
@@ -130,22 +162,47 @@ impl Identity<'_> {
         }
     }
 
+    /// The owners of a claim: those with the name of the set or of the pod, and the others.
+    fn split_owners<'b>(&self, ordinal: i64, claim: PersistentVolumeClaim<'b>) -> (Owners<'b>, Owners<'b>) {
+        let (set, pod) = (self.set.meta().name(), self.name(ordinal));
+        let owners = claim.object_meta().owner_references().iter();
+        owners.partition(|owner| {
+            refers_to(*owner, Kind::StatefulSet, set) || refers_to(*owner, Kind::Pod, &pod)
+        })
+    }
+
+    /// Whether one of these is an earlier set or pod of the same name.
+    fn has_stale(&self, ours: &Owners<'_>, pod: Option<Pod<'_>>) -> bool {
+        let uids = [Some(self.set.meta().uid()), pod.map(|pod| pod.meta().uid())];
+        ours.iter().any(|owner| !uids.contains(&Some(owner.uid())))
+    }
+
+    /// A warning for each claim that a policy of deletion does not apply to.
+    pub(super) fn warn_of_other_controllers(&self, ordinal: i64, pod: Option<Pod<'_>>) -> Vec<Action> {
+        let deletes = [self.retention().when_scaled(), self.retention().when_deleted()].contains(&"Delete");
+        let foreign = self.existing_claims(ordinal).filter(|claim| {
+            let (ours, others) = self.split_owners(ordinal, *claim);
+            deletes && (self.has_stale(&ours, pod) || has_controller(&others))
+        });
+        let warn = |claim: PersistentVolumeClaim<'_>| {
+            // The spelling is upstream's.
+            let text = format!(
+                "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, the \
+                 retention policy is ignored for this claim",
+                claim.meta().name()
+            );
+            Action::warning(self.set, "ConflictingController", text)
+        };
+        foreign.map(warn).collect()
+    }
+
     /// Updates the owners of a pod's claims. The policy does not apply to a claim that has another controller, or that
     /// belongs to an earlier set or pod of the same name.
-    pub(super) fn claim_owners(&self, pod: Pod<'_>, ordinal: i64, condemned: bool) -> Vec<Action> {
-        let (set_meta, pod_meta) = (self.set.meta(), pod.meta());
-        let is_ours = |owner: &OwnerReference<'_>| {
-            refers_to(*owner, Kind::StatefulSet, set_meta.name())
-                || refers_to(*owner, Kind::Pod, pod_meta.name())
-        };
-        let is_stale =
-            |owner: &OwnerReference<'_>| owner.uid() != set_meta.uid() && owner.uid() != pod_meta.uid();
+    pub(super) fn claim_owners(&self, ordinal: i64, pod: Option<Pod<'_>>, condemned: bool) -> Vec<Action> {
         let update = |claim: PersistentVolumeClaim<'_>| {
-            let (ours, others): (Vec<_>, Vec<_>) =
-                claim.object_meta().owner_references().iter().partition(is_ours);
-            let has_other_controller = others.iter().any(|owner| owner.controller().unwrap_or(false));
-            let wanted = if has_other_controller { Vec::new() } else { self.owners(Some(pod), condemned) };
-            if ours.iter().any(is_stale) || ours.into_iter().map(View::json).eq(&wanted) {
+            let (ours, others) = self.split_owners(ordinal, claim);
+            let wanted = if has_controller(&others) { Vec::new() } else { self.owners(pod, condemned) };
+            if self.has_stale(&ours, pod) || ours.into_iter().map(View::json).eq(&wanted) {
                 return None;
             }
             let owners: Vec<Value> =
@@ -156,6 +213,12 @@ impl Identity<'_> {
         };
         self.existing_claims(ordinal).filter_map(update).collect()
     }
+}
+
+type Owners<'a> = Vec<OwnerReference<'a>>;
+
+fn has_controller(owners: &Owners<'_>) -> bool {
+    owners.iter().any(|owner| owner.controller().unwrap_or(false))
 }
 
 fn refers_to(owner: OwnerReference<'_>, kind: Kind, name: &str) -> bool {

@@ -31,9 +31,9 @@ fn pods_start_in_order_with_names_and_claims_of_their_own() {
     cluster.create(Kind::StatefulSet, db).unwrap();
     cluster.settle();
     assert_eq!(members(&cluster), "db-0 db:1, db-1 db:1, db-2 db:1");
-    let created: Vec<&String> = cluster.events.iter().filter(|event| event.contains("create Pod")).collect();
+    let created: Vec<&String> = cluster.events.iter().filter(|event| event.contains("Create Pod")).collect();
     assert_eq!(created.len(), 3);
-    assert_eq!(created[0], "SuccessfulCreate: create Pod db-0 in StatefulSet db successful");
+    assert_eq!(created[0], "SuccessfulCreate: Create Pod db-0 in StatefulSet db successful");
     let pod = cluster.get::<Pod>("db-1");
     assert_eq!((pod.spec().hostname(), pod.spec().subdomain()), ("db-1", "db"));
     assert_eq!(pod.spec().volumes().first().unwrap().persistent_volume_claim().claim_name(), "data-db-1");

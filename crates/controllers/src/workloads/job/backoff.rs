@@ -1,0 +1,71 @@
+//! The pause before a job replaces failed pods, which doubles with each failure in a row.
+//!
+//! The failures of a job are kept in memory, as upstream does, because its failed pods may be gone. Those of an index
+//! are in the annotations of its last pod.
+
+use std::collections::HashMap;
+
+use apimachinery::views::batchv1::Job;
+use apimachinery::views::corev1::Pod;
+use reconciler::prelude::*;
+
+use super::{attempt, counts, has_ended, has_failed, has_succeeded, is_tracked};
+use crate::workloads::pods;
+
+/// Source: upstream `DefaultJobPodFailureBackOff`, `MaxJobPodFailureBackOff`.
+const PAUSE_S: i64 = 10;
+const PAUSE_S_MAX: i64 = 600;
+
+/// By uid of the job: the failures since its last success, and the end of the last one.
+#[derive(Default)]
+pub(super) struct Backoffs(HashMap<String, (i64, i64)>);
+
+impl Backoffs {
+    pub(super) fn observe(&mut self, cache: &Cache, change: &Change<'_>) {
+        if let Some(job) = change.of::<Job>().filter(|job| job.new.is_none_or(has_ended)) {
+            self.0.remove(job.latest.meta().uid());
+        }
+        let Some((old, pod)) = change.of::<Pod>().and_then(|pod| Some((pod.old, pod.new?))) else { return };
+        let Some(owner) = pod.meta().controller().filter(|_| is_tracked(pod)) else { return };
+        let job = cache.get::<Job>(pod.meta().namespace(), owner.name);
+        let Some(job) = job.filter(|job| job.meta().uid() == owner.uid && !has_ended(*job)) else { return };
+        let is_seen = |old: Pod<'_>| is_tracked(old) && (has_succeeded(old) || has_failed(job, old));
+        if old.is_some_and(is_seen) || !counts(job, pod) {
+            return;
+        }
+        if has_succeeded(pod) {
+            self.0.remove(owner.uid);
+        } else if has_failed(job, pod) {
+            let known = self.0.entry(owner.uid.to_owned()).or_default();
+            *known = (known.0 + 1, ended_s(pod));
+        }
+    }
+
+    /// The time before which the job creates no pod.
+    pub(super) fn until_s(&self, job: Job<'_>) -> i64 {
+        self.0.get(job.meta().uid()).map_or(0, |(failures, ended_s)| ended_s + pause_s(*failures))
+    }
+}
+
+/// The time before which a failed pod of an index is not replaced.
+pub(super) fn of_index_until_s(failed: Pod<'_>) -> i64 {
+    ended_s(failed) + pause_s(attempt(failed) + 1)
+}
+
+fn pause_s(failures: i64) -> i64 {
+    (PAUSE_S << (failures - 1).clamp(0, 10)).min(PAUSE_S_MAX)
+}
+
+/// The best estimate of when a pod has ended.
+fn ended_s(pod: Pod<'_>) -> i64 {
+    let statuses = pod.status().container_statuses().iter().chain(pods::sidecar_statuses(pod));
+    let ends: Option<Vec<i64>> =
+        statuses.map(|status| status.state().terminated().finished_at().unix_s()).collect();
+    let unready = pod.condition("Ready").filter(|ready| ready.status() == "False");
+    let deleted_s = pod.object_meta().deletion_timestamp().unix_s();
+    (ends.and_then(|ends| ends.into_iter().max()))
+        .or_else(|| unready?.last_transition_time().unix_s())
+        .or_else(|| Some(deleted_s? - pod.meta().deletion_grace_period_s().unwrap_or(0)))
+        .or_else(|| pod.object_meta().creation_timestamp().unix_s())
+        .unwrap_or(0)
+}
