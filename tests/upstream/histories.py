@@ -16,6 +16,8 @@ CONTROLLERS = "k8s.io/kubernetes/pkg/controller"
 MANAGER_FLAGS = [
     "--authorization-always-allow-paths=/healthz,/metrics",
     "--bind-address=127.0.0.1",
+    # Without this gate SIGTERM kills the program before it has written its counts.
+    "--feature-gates=ControllerManagerReleaseLeaderElectionLockOnExit=true",
     "--kube-api-burst=10000",
     "--kube-api-qps=10000",
     "--kubeconfig=kubeconfig",

@@ -165,6 +165,10 @@ impl Scene {
         self.step().undetermined.push(kind.to_owned());
     }
 
+    pub(crate) fn is_determined(&self, kind: &str) -> bool {
+        !self.undetermined.iter().any(|known| known == kind)
+    }
+
     pub(crate) fn undetermined_from_now_on(&mut self, kind: &str) {
         self.undetermined.push(kind.to_owned());
     }

@@ -19,13 +19,7 @@ fn generate(scene: &mut Scene) {
     }
     let Some(cron) = scene.get(KIND, NAME) else { return create(scene) };
     match scene.below(28) {
-        0..=5 => {
-            // A later minute of the same day has not been run yet.
-            change_spec(scene, KIND, json!({"schedule": schedule(scene.number)}));
-            scene.then();
-            become_due(scene);
-        }
-        6..=9 => become_due(scene),
+        0..=9 => become_due(scene),
         10..=15 => change_fate(scene, &[Fate::Exited(0), Fate::Exited(0), Fate::Exited(1)]),
         16 => change_spec(scene, KIND, json!({"suspend": cron["spec"]["suspend"] != true})),
         17 | 18 => {
@@ -64,7 +58,10 @@ fn create(scene: &mut Scene) {
     scene.create(KIND, NAME, json!({"spec": spec}));
 }
 
+/// A later minute of the same day has not been run yet.
 fn become_due(scene: &mut Scene) {
+    change_spec(scene, KIND, json!({"schedule": schedule(scene.number)}));
+    scene.then();
     let years = scene.pick(&[1, 1, 3, 110]);
     scene.patch_status(KIND, NAME, json!({"lastScheduleTime": format!("<t-{}>", years * YEAR_S)}));
 }

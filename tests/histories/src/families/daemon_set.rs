@@ -129,7 +129,8 @@ fn change_node(scene: &mut Scene) {
     let letter = scene.pick(&["a", "b", "c"]);
     let name = format!("{}-{letter}", scene.namespace);
     if scene.get("Node", &name).is_none() {
-        return add_node(scene, letter);
+        add_node(scene, letter);
+        return then_poke(scene);
     }
     let key = scene.pick(&[
         "taint",

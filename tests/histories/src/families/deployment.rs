@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::workloads::*;
 use crate::family::{Family, Scene};
-use crate::kubelet::{Fate, MIN_READY_S};
+use crate::kubelet::{self, Fate, MIN_READY_S};
 use crate::step::{Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "deployment", manager: &MANAGER, steps: 30, generate };
@@ -14,8 +14,16 @@ const KIND: &str = "Deployment";
 /// Does not end during a run.
 const DEADLINE_S: i64 = 2 * MIN_READY_S;
 
+const FATES: &[Fate] = &[Fate::Available, Fate::Available, Fate::Available, Fate::Ready, Fate::Unready];
+
 fn generate(scene: &mut Scene) {
-    if run_kubelet(scene, &[Fate::Available, Fate::Available, Fate::Available, Fate::Ready, Fate::Unready]) {
+    // On different nodes, it matters whether old pods are deleted one by one or together; so new ones start one by one.
+    let is_unbound = |pod: &Value| kubelet::is_new(pod) && pod["spec"]["nodeName"].is_null();
+    if let Some(pod) = scene.all("Pod").into_iter().find(is_unbound) {
+        let fate = scene.pick(FATES);
+        return scene.send(kubelet::set_fate(&pod, fate));
+    }
+    if run_kubelet(scene, FATES) {
         return;
     }
     let Some(deployment) = scene.get(KIND, NAME) else {
@@ -24,7 +32,9 @@ fn generate(scene: &mut Scene) {
             "revisionHistoryLimit": scene.pick(&[0, 1, 10, i32::MAX]),
             "minReadySeconds": scene.pick(&[0, 0, MIN_READY_S]),
             "progressDeadlineSeconds": scene.pick(&[DEADLINE_S, DEADLINE_S, DEADLINE_S, i32::MAX.into()])});
-        return scene.create(KIND, NAME, workload(spec));
+        let mut deployment = workload(spec);
+        deployment["spec"]["template"]["spec"]["nodeName"] = scene.one_of(json!(["node-0", "node-0", null]));
+        return scene.create(KIND, NAME, deployment);
     };
     let is_paused = deployment["spec"]["paused"] == true;
     match scene.below(34) {

@@ -23,7 +23,7 @@ fn generate(scene: &mut Scene) {
     if scene.get(KIND, NAME).is_none() {
         let mut spec = limit(scene);
         spec["selector"] =
-            scene.one_of(json!([{"matchLabels": {"app": NAME}}, {"matchLabels": {"app": NAME}}, {}]));
+            scene.one_of(json!([{"matchLabels": {"tier": "a"}}, {"matchLabels": {"tier": "a"}}, {}]));
         return scene.create(KIND, NAME, json!({"spec": spec}));
     }
     match scene.below(22) {
@@ -40,7 +40,12 @@ fn generate(scene: &mut Scene) {
             then_poke(scene);
         }
         12 => {
-            disturb_pod(scene);
+            let Some(pod) = scene.any("Pod", |pod| pod["metadata"]["labels"]["app"] == NAME) else { return };
+            if scene.chance(50) {
+                delete_pod(scene, &pod)
+            } else {
+                relabel(scene, "Pod", &pod)
+            }
             then_poke(scene);
         }
         13..=15 => add_foreign_pod(scene),
@@ -107,6 +112,7 @@ fn evict(scene: &mut Scene) {
 /// A pod without a controller, or with one that is gone, unknown, or has no scale. A finalizer keeps it.
 fn add_foreign_pod(scene: &mut Scene) {
     let mut pod = template();
+    pod["metadata"]["labels"]["app"] = json!("other");
     let Some(namespace) = scene.get("Namespace", &scene.namespace) else { return };
     if scene.all("Pod").iter().any(|pod| name_of(pod).starts_with("stray")) {
         return;

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::workloads::*;
 use crate::family::{Family, Scene};
-use crate::kubelet::{Fate, MIN_READY_S};
+use crate::kubelet::{self, Fate, MIN_READY_S};
 
 pub(super) const FAMILY: Family = Family { name: "stateful-set", manager: &MANAGER, steps: 34, generate };
 
@@ -24,7 +24,11 @@ const FATES: &[Fate] = &[
 ];
 
 fn generate(scene: &mut Scene) {
+    let is_foreign = |pod: &Value| kubelet::is_stopping(pod) && pod["metadata"]["ownerReferences"].is_null();
     if run_kubelet(scene, FATES) {
+        if scene.all("Pod").iter().any(is_foreign) {
+            then_poke(scene);
+        }
         return;
     }
     let Some(set) = scene.get(KIND, NAME) else { return create(scene) };
@@ -41,7 +45,13 @@ fn generate(scene: &mut Scene) {
         }
         11..=17 => heal_pod(scene),
         18 | 19 => change_fate(scene, &[Fate::Unready, Fate::Exited(0), Fate::Exited(1)]),
-        20..=22 => disturb_pod(scene),
+        20..=22 => {
+            disturb_pod(scene);
+            // Upstream only retries while a pod of another owner has the name of one of its own.
+            if scene.all("Pod").iter().any(|pod| pod["metadata"]["ownerReferences"].is_null()) {
+                then_poke(scene);
+            }
+        }
         23 | 24 => {
             let strategy = strategy(scene);
             change_spec(scene, KIND, json!({"updateStrategy": strategy}));
@@ -56,7 +66,8 @@ fn generate(scene: &mut Scene) {
         }
         28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "CREATE.persistentvolumeclaims"]),
         29 | 30 => disturb_claim(scene),
-        31 => disturb_revision(scene),
+        31 if scene.is_determined("ControllerRevision") => disturb_revision(scene),
+        31 => {}
         32 => {
             let Some(pod) = scene.any("Pod", is_active) else { return };
             let labels =
@@ -68,11 +79,7 @@ fn generate(scene: &mut Scene) {
             scene.create("Pod", name, template());
         }
         34 => scene.patch_status(KIND, NAME, json!({"conditions": [{"type": "Checked", "status": "True"}]})),
-        _ => {
-            // Upstream creates the revisions of a terminating set again while the garbage collector deletes them.
-            scene.undetermined_from_now_on("ControllerRevision");
-            delete_owner(scene, KIND, &set);
-        }
+        _ => delete_set(scene, &set),
     }
 }
 
@@ -92,6 +99,21 @@ fn create(scene: &mut Scene) {
             json!([{"metadata": {"name": "data", "labels": labels}, "spec": spec}]);
     }
     scene.create(KIND, NAME, set);
+}
+
+fn delete_set(scene: &mut Scene, set: &Value) {
+    if is_terminating(set) {
+        return toggle_hold(scene, KIND, set);
+    }
+    let policy = scene.pick(&["Background", "Background", "Foreground", "Orphan", "Orphan"]);
+    match policy {
+        // Upstream creates the revisions again while the garbage collector deletes them.
+        "Foreground" => scene.undetermined_from_now_on("ControllerRevision"),
+        // The last status of a set that orphans depends on whether its pods or its revisions go first.
+        "Background" if scene.chance(50) => toggle_hold(scene, KIND, set),
+        _ => {}
+    }
+    scene.delete(KIND, NAME, policy);
 }
 
 fn strategy(scene: &mut Scene) -> Value {

@@ -60,6 +60,10 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
         if condition["reason"] == "NewReplicaSetCreated" || condition["reason"] == "ReplicaSetUpdated" {
             (condition["reason"], condition["message"]) = ("progress".into(), Value::Null);
         }
+        // Any of the pods whose deletion was refused may be named.
+        if condition["reason"] == "FailedDelete" {
+            condition["message"] = condition["message"].as_str()?.split('"').next().into();
+        }
     }
     // A StatefulSet reports updates of a pod also when its cache of claims is behind.
     let is_update = key.contains(": Update Pod ");
