@@ -10,6 +10,7 @@ mod roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use apimachinery::groups::apps::daemon_set::TEMPLATE_GENERATION;
 use apimachinery::schema::Schema;
 use apimachinery::views::appsv1::ReplicaSet;
 use apimachinery::views::corev1::{Node, Pod};
@@ -168,6 +169,9 @@ impl TestCluster {
                 object["status"] = old["status"].clone();
                 let changed = object["spec"] != old["spec"];
                 meta::of_mut(&mut object).set_generation(generation + i64::from(changed));
+                if kind == Kind::DaemonSet && object["spec"]["template"] != old["spec"]["template"] {
+                    meta::of_mut(&mut object).set_annotation(TEMPLATE_GENERATION, &generation.to_string());
+                }
             }
             Part::Status | Part::PatchedStatus => object["spec"] = old["spec"].clone(),
             Part::Ownership | Part::Labels => {
