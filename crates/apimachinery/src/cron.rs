@@ -170,11 +170,6 @@ impl Schedule {
         None
     }
 
-    pub fn has_more_than(&self, count: usize, since_s: i64, until_s: i64) -> bool {
-        let times = std::iter::successors(self.next(since_s), |at_s| self.next(*at_s));
-        times.take_while(|at_s| *at_s <= until_s).take(count + 1).count() > count
-    }
-
     /// RFC 3339 in the schedule's time zone.
     pub fn format(&self, at_s: i64) -> String {
         let Ok(at) = Timestamp::from_second(at_s) else { return String::new() };

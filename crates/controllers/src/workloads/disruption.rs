@@ -79,7 +79,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(budget) = cache.get::<PodDisruptionBudget>(&key.namespace, &key.name) else { return plan };
     let selector = selector(budget);
     let pods = cache.pods_matching(&key.namespace, &selector);
-    plan.actions.extend(warn_about_mistakes(budget, &pods));
+    if pods.is_empty() {
+        plan.push(Action::event(budget, "NoPods", "No matching pods found".to_owned()));
+    }
     let pods = pods.into_iter().map(|pod| cache.share(pod)).collect();
     let state = BudgetState { budget: cache.share(budget), pods, now: context.now };
     let (replicas, others) = match state.workloads(cache) {
@@ -118,12 +120,8 @@ fn counts_replicas(budget: PodDisruptionBudget<'_>) -> bool {
     budget.spec().max_unavailable().is_set() || budget.spec().min_available().string().is_some()
 }
 
-/// Warnings about likely mistakes in the budget.
-fn warn_about_mistakes(budget: PodDisruptionBudget<'_>, pods: &[Pod<'_>]) -> Option<Action> {
-    if pods.is_empty() {
-        return Some(Action::event(budget, "NoPods", "No matching pods found".to_owned()));
-    }
-    let is_unmanaged = |pod: &Pod<'_>| pod.meta().controller().is_none();
+fn warn_about_unmanaged(budget: PodDisruptionBudget<'_>, pods: &[Arc<Value>]) -> Option<Action> {
+    let is_unmanaged = |pod: &Arc<Value>| meta::of(pod).controller().is_none();
     if !counts_replicas(budget) || !pods.iter().any(is_unmanaged) {
         return None;
     }
@@ -209,6 +207,7 @@ impl BudgetState {
                 return plan.set_status(budget, status);
             }
         };
+        plan.actions.extend(warn_about_unmanaged(budget, &self.pods));
         let (expected, desired) = self.expectation(replicas);
         let disrupted = self.disrupted(plan);
         let is_healthy = |pod: &Pod<'_>| {
