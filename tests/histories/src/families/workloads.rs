@@ -60,8 +60,9 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
         if condition["reason"] == "NewReplicaSetCreated" || condition["reason"] == "ReplicaSetUpdated" {
             (condition["reason"], condition["message"]) = ("progress".into(), Value::Null);
         }
-        // Any of the pods whose deletion was refused may be named.
-        if condition["reason"] == "FailedDelete" {
+        // Any of the refused pods may be named; by a Deployment, one of an earlier ReplicaSet too.
+        let is_copied = condition["type"] == "ReplicaFailure" && key.starts_with("Deployment/");
+        if condition["reason"] == "FailedDelete" || is_copied {
             condition["message"] = condition["message"].as_str()?.split('"').next().into();
         }
     }
