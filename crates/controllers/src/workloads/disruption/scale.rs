@@ -49,7 +49,7 @@ async fn has_scale(client: &Client, resource: &ApiResource) -> Result<bool, Erro
     Ok(APIResourceList::of(&document).resources().iter().any(|known| known.name() == scale))
 }
 
-/// The sum of the replicas of workloads, each of which comes with one of its pods. The inner error is for the budget's status.
+/// The sum of the replicas of workloads, each given with one of its pods. The inner error is for the budget's status.
 pub(super) async fn replicas(
     client: &Client,
     served: &Served,
