@@ -121,7 +121,8 @@ impl<'a> Attributes<'a> {
     }
 
     pub(crate) fn forbidden(&self, why: impl Display) -> Status {
-        Status::forbidden(group_resource(self.resource), self.name, why)
+        let name = if self.name.is_empty() { "Unknown" } else { self.name };
+        Status::forbidden(group_resource(self.resource), name, why)
     }
 
     /// Refuses the request with this text, unless `is_allowed`.

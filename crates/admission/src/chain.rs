@@ -129,7 +129,6 @@ impl Admission {
                 Plugin::AlwaysPullImages => always_pull_images::check(attributes, value)?,
                 Plugin::ImagePolicyWebhook(policy) => policy.check(attributes, value).await?,
                 Plugin::PodSecurity(security) => security.check(attributes, value).await?,
-                Plugin::RuntimeClass => runtime_class::check(attributes, value).await?,
                 Plugin::PodNodeSelector(selectors) => selectors.check(attributes, value).await?,
                 Plugin::PodTolerationRestriction(restriction) => {
                     restriction.check(attributes, value).await?;
@@ -139,6 +138,7 @@ impl Admission {
                     owner_references::check(attributes, value).await?;
                 }
                 Plugin::PersistentVolumeClaimResize => persistent_volumes::check_resize(attributes, value)?,
+                Plugin::RuntimeClass => runtime_class::check(attributes, value).await?,
                 Plugin::CertificateApproval => certificates::check_approval(attributes).await?,
                 Plugin::CertificateSigning => certificates::check_signing(attributes, value).await?,
                 Plugin::CertificateSubjectRestriction => certificates::check_subject(attributes, value)?,

@@ -142,7 +142,9 @@ const PLUGINS: &[(&str, bool)] = &[
     ("DefaultIngressClass", true),
     ("DenyServiceExternalIPs", false),
     ("PodTopologyLabels", true),
+    ("PodGroupWorkloadExists", true),
     ("NodeDeclaredFeatureValidator", true),
+    ("JobValidation", true),
     ("PodResizeValidator", true),
     // Policies and webhooks see the changes of all plugins above.
     ("MutatingAdmissionPolicy", true),

@@ -100,6 +100,8 @@ enum CallError {
     Response(#[from] review::ResponseError),
     #[error("received undecodable patch in webhook response: {0}")]
     Patch(#[from] serde_json::Error),
+    #[error("unsupported patch type {}", quote(.0))]
+    PatchType(String),
 }
 
 impl From<CallError> for Refusal {
@@ -260,12 +262,13 @@ impl Webhook {
         if !response.allowed {
             return Err(review::denial(&self.name, response.result).into());
         }
-        match response.patch {
-            None => Ok(None),
-            Some(patch) => {
-                let patch: Value = serde_json::from_slice(&patch).map_err(CallError::Patch)?;
-                Ok(Some(patch).filter(|patch| patch.as_array().is_none_or(|all| !all.is_empty())))
+        let Some(patch) = response.patch else { return Ok(None) };
+        let operations: Option<Vec<Value>> = serde_json::from_slice(&patch).map_err(CallError::Patch)?;
+        match operations.filter(|operations| !operations.is_empty()) {
+            Some(_) if response.patch_type != review::JSON_PATCH => {
+                Err(CallError::PatchType(response.patch_type).into())
             }
+            operations => Ok(operations.map(Value::Array)),
         }
     }
 

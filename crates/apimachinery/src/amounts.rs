@@ -3,7 +3,7 @@
 //! A sum keeps the notation of its first amount. An invalid quantity counts as zero, because validation refuses it.
 //! Source: k8s.io/component-helpers `resource/helpers.go`. Not here: whole numbers for scheduling (crates/scheduler).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::Value;
 use crate::quantity::Quantity;
@@ -126,7 +126,7 @@ pub fn of_spec(pod: &Value, side: Side) -> Amounts {
 }
 
 /// The same without the pod's own resources.
-pub(crate) fn of_containers(spec: PodSpec<'_>, side: Side) -> Amounts {
+pub fn of_containers(spec: PodSpec<'_>, side: Side) -> Amounts {
     aggregate(spec, |container| Amounts::of(side.of(container.resources())))
 }
 
@@ -134,32 +134,28 @@ pub(crate) fn of_containers(spec: PodSpec<'_>, side: Side) -> Amounts {
 pub fn of_pod(pod: &Value, side: Side) -> Amounts {
     let pod = Pod::of(pod);
     let (spec, status) = (pod.spec(), pod.status());
-    let mut total = of_containers(spec, side);
-    let statuses: Vec<ContainerStatus<'_>> =
-        status.container_statuses().iter().chain(status.init_container_statuses()).collect();
-    if !statuses.is_empty() {
-        let refused = is_resize_refused(pod);
-        let status =
-            |container: Container<'_>| statuses.iter().find(|status| status.name() == container.name());
-        let allocated = |container: Container<'_>| {
-            let allocated = status(container).and_then(|status| status.allocated_resources().option());
-            match allocated.filter(|_| side == Side::Requests) {
-                Some(allocated) => Amounts::of(allocated),
-                None if refused => Amounts::default(),
-                None => Amounts::of(side.of(container.resources())),
-            }
-        };
-        if refused {
-            total = Amounts::default();
-        }
-        total.raise_to(&aggregate(spec, |container| {
-            let actual = status(container).and_then(|status| side.of(status.resources()).option());
-            actual.map_or_else(|| allocated(container), Amounts::of)
-        }));
-        if side == Side::Requests {
-            total.raise_to(&aggregate(spec, allocated));
-        }
+    let statuses = status.container_statuses().iter().chain(status.init_container_statuses());
+    let mut statuses: HashMap<&str, ContainerStatus<'_>> =
+        statuses.map(|status| (status.name(), status)).collect();
+    // Init containers that run to their end count as specified.
+    for container in
+        spec.init_containers().iter().filter(|container| container.restart_policy() != Some("Always"))
+    {
+        statuses.remove(container.name());
     }
+    let is_refused = is_resize_refused(pod);
+    let mut total = aggregate(spec, |container| {
+        let specified = Amounts::of(side.of(container.resources()));
+        let Some(status) = statuses.get(container.name()).filter(|status| status.resources().is_set()) else {
+            return specified;
+        };
+        let mut amounts = if is_refused { Amounts::default() } else { specified };
+        amounts.raise_to(&Amounts::of(side.of(status.resources())));
+        if side == Side::Requests {
+            amounts.raise_to(&Amounts::of(status.allocated_resources()));
+        }
+        amounts
+    });
     replace_by_own(spec, side, &mut total);
     let overhead = Amounts::of(spec.overhead());
     match side {

@@ -20,6 +20,9 @@ use crate::views::corev1::{Pod, ResourceQuota};
 const REQUIRED: &[&str] =
     &["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
+/// With the name of a DeviceClass after it, the extended resource by which pods request its devices.
+pub const OF_DEVICE_CLASS: &str = pod::usage::OF_DEVICE_CLASS;
+
 /// Group and plural of the kind that this name of a quota counts. `None` if it counts nothing.
 pub fn counted(name: &str) -> Option<(&str, &str)> {
     if let Some(counted) = name.strip_prefix("count/") {
@@ -38,9 +41,16 @@ pub fn counted(name: &str) -> Option<(&str, &str)> {
         "requests.cpu" | "requests.memory" | "requests.ephemeral-storage" => Some(("", "pods")),
         "limits.cpu" | "limits.memory" | "limits.ephemeral-storage" => Some(("", "pods")),
         _ if name.trim_start_matches("requests.").starts_with("hugepages-") => Some(("", "pods")),
-        _ if name.starts_with("requests.") && !is_native(name) => Some(("", "pods")),
-        _ => None,
+        _ => {
+            let requested = name.strip_prefix("requests.")?;
+            (!is_native(name) || requested.starts_with(OF_DEVICE_CLASS)).then_some(("", "pods"))
+        }
     }
+}
+
+/// The DeviceClass whose devices this name of a quota counts.
+pub fn device_class(name: &str) -> Option<&str> {
+    name.strip_suffix(BY_DEVICE_CLASS)
 }
 
 /// Whether this name of a quota counts objects of the resource.

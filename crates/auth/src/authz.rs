@@ -23,6 +23,7 @@ pub mod rules;
 mod tests;
 mod webhook;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use apiconfig::reloading_file::ReloadingFile;
@@ -39,7 +40,7 @@ use storage::Cacher;
 use storage::feed::Reader;
 use tokio::time::Instant;
 
-pub use index::Index;
+pub use index::{Index, MissingRole};
 use modes::Mode;
 
 /// Source: apiserver server/config.go `MaxRequestBodyBytes`.
@@ -92,6 +93,14 @@ impl Decision {
     }
 }
 
+#[derive(Default)]
+pub struct RuleList {
+    pub rules: Vec<rules::Rule>,
+    pub errors: Vec<String>,
+    /// A mode cannot list what it allows.
+    pub is_incomplete: bool,
+}
+
 pub struct Authorizer {
     /// In the order in which they are asked.
     modes: ReloadingFile<Vec<Mode>>,
@@ -100,6 +109,8 @@ pub struct Authorizer {
     metrics: Metrics,
     /// The gate ConstrainedImpersonation.
     pub constrains_impersonation: bool,
+    /// By caller: the constraint of its last impersonation, if that had one.
+    pub(crate) last_impersonations: parking_lot::Mutex<HashMap<String, Option<&'static str>>>,
 }
 
 /// A request that was authorized.
@@ -185,7 +196,14 @@ impl Authorizer {
         let modes =
             modes::read(config, &index, &nodes).map_err(|error| ConfigError::Usage(error.to_string()))?;
         let constrains_impersonation = config.feature_gates.is_on("ConstrainedImpersonation");
-        Ok(Authorizer { modes, index, nodes, constrains_impersonation, metrics })
+        Ok(Authorizer {
+            modes,
+            index,
+            nodes,
+            constrains_impersonation,
+            last_impersonations: Default::default(),
+            metrics,
+        })
     }
 
     /// The roles and bindings.
@@ -229,18 +247,11 @@ impl Authorizer {
         if cacher.settle().await { self.decide(attributes).await } else { decision }
     }
 
-    /// All permissions of a user, for `kubectl auth can-i --list`, and the modes that cannot list them.
-    pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<rules::Rule>, Vec<String>) {
-        if user.is_in(GROUP_MASTERS) {
-            return (rules::Rule::everything().to_vec(), Vec::new());
-        }
-        let (mut all, mut errors) = (Vec::new(), Vec::new());
-        for mode in self.modes.get().iter() {
-            let (rules, why_not) = mode.rules_for(user, namespace);
-            all.extend(rules);
-            errors.extend(why_not);
-        }
-        (all, errors)
+    /// All permissions of a user, for `kubectl auth can-i --list`.
+    pub fn rules_for(&self, user: &User, namespace: &str) -> RuleList {
+        let mut list = RuleList::default();
+        self.modes.get().iter().for_each(|mode| mode.list_rules(user, namespace, &mut list));
+        list
     }
 
     /// The only function that creates an `Authorized`.

@@ -28,14 +28,10 @@ const NODE_PREFIX: &str = "system:node:";
 /// In the identity of a service account token that is bound to a pod or a node.
 const NODE_NAME_KEY: &str = "authentication.kubernetes.io/node-name";
 
-/// An attribute that the caller must be allowed to impersonate.
-struct Claim {
-    group: &'static str,
-    resource: &'static str,
-    subresource: String,
-    namespace: String,
-    name: String,
-}
+/// Limit of callers whose last mode is remembered. Source: upstream `newModeIndexCache`.
+const CALLERS_MAX: usize = 10_000;
+/// From this number of groups or extra values on, a constrained permission for the name `*` covers all of them.
+const MANY: usize = 4;
 
 /// The scope of a permission to impersonate. The first mode that the caller may use determines the resulting identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,9 +51,9 @@ impl Mode {
     fn all_for(caller: &User, wanted: &User) -> Vec<Mode> {
         // Nodes and service accounts are impersonated by name only; their groups follow from it.
         let only_named = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        let (node, is_account) = (node_name(wanted), user::split_service_account(&wanted.name).is_some());
+        let (node, is_account) = (node_name(wanted), service_account(wanted).is_some());
         let is_own = |node: &str| {
-            user::split_service_account(&caller.name).is_some()
+            service_account(caller).is_some()
                 && caller.extra.get(NODE_NAME_KEY).is_some_and(|own| *own == [node])
         };
         let modes = [
@@ -91,6 +87,13 @@ fn node_name(user: &User) -> Option<&str> {
     user.name.strip_prefix(NODE_PREFIX).filter(|name| names::dns1123_subdomain(name).is_empty())
 }
 
+/// Namespace and name, if they are valid.
+fn service_account(user: &User) -> Option<(&str, &str)> {
+    user::split_service_account(&user.name).filter(|(namespace, name)| {
+        names::dns1123_label(namespace).is_empty() && names::dns1123_subdomain(name).is_empty()
+    })
+}
+
 /// The identity for the following steps; without impersonation that of the caller.
 pub async fn apply(
     authorizer: &Authorizer,
@@ -112,7 +115,7 @@ pub async fn apply(
     Ok(assumed)
 }
 
-/// The first mode that the caller may use, or the refusal of the first one.
+/// The first mode that the caller may use, or the refusal of the first one. The last mode that it has used comes first.
 async fn choose(
     authorizer: &Authorizer,
     caller: &User,
@@ -120,12 +123,22 @@ async fn choose(
     wanted: &User,
 ) -> Result<Mode, Status> {
     let mut refusal = None;
-    for mode in Mode::all_for(caller, wanted) {
+    let last = authorizer.last_impersonations.lock().get(&caller.name).copied();
+    let mut modes = Mode::all_for(caller, wanted);
+    modes.sort_by_key(|mode| last != Some(mode.constraint()));
+    for mode in modes {
         if mode != Mode::Legacy && !authorizer.constrains_impersonation {
             continue;
         }
         match check(authorizer, caller, info, wanted, mode).await {
-            Ok(()) => return Ok(mode),
+            Ok(()) => {
+                let mut last = authorizer.last_impersonations.lock();
+                if last.len() >= CALLERS_MAX {
+                    last.clear();
+                }
+                last.insert(caller.name.clone(), mode.constraint());
+                return Ok(mode);
+            }
             Err(status) => {
                 refusal.get_or_insert(status);
             }
@@ -155,23 +168,62 @@ async fn check(
         authorize(authorizer, &Attributes { verb: &verb, ..Attributes::of_request(caller, info) }).await?;
     }
     let verb = mode.verb().unwrap_or_else(|| "impersonate".to_owned());
-    for claim in claims(wanted, mode) {
-        let asked = Attributes {
-            verb: &verb,
-            api_group: claim.group,
-            api_version: "v1",
-            resource: claim.resource,
-            subresource: &claim.subresource,
-            namespace: &claim.namespace,
-            name: &claim.name,
-            is_resource: true,
-            ..Attributes::of_user(caller)
-        };
-        if let Some(why) = never_allowed(&claim).filter(|_| mode != Mode::Legacy) {
-            let name = if claim.resource == "groups" { asked.name } else { "" };
-            return Err(Attributes { subresource: "", name, ..asked }.forbidden(&why));
+    let is_constrained = mode != Mode::Legacy;
+    let of_details = Attributes {
+        verb: &verb,
+        api_group: AUTHENTICATION_GROUP,
+        api_version: "v1",
+        is_resource: true,
+        ..Attributes::of_user(caller)
+    };
+    let of_names =
+        Attributes { api_group: if is_constrained { AUTHENTICATION_GROUP } else { "" }, ..of_details };
+    let (resource, namespace, name) = match (mode, service_account(wanted)) {
+        (Mode::AssociatedNode, _) => ("nodes", "", "*"),
+        (Mode::ArbitraryNode, _) => ("nodes", "", node_name(wanted).unwrap_or_default()),
+        (_, Some((namespace, name))) => ("serviceaccounts", namespace, name),
+        (_, None) => ("users", "", wanted.name.as_str()),
+    };
+    authorize(authorizer, &Attributes { resource, namespace, name, ..of_names }).await?;
+    if !wanted.uid.is_empty() {
+        authorize(authorizer, &Attributes { resource: "uids", name: &wanted.uid, ..of_details }).await?;
+    }
+    let group = Attributes { resource: "groups", ..of_names };
+    for (name, what) in [("", "empty string"), (GROUP_MASTERS, GROUP_MASTERS)] {
+        if is_constrained && wanted.is_in(name) {
+            return Err(Attributes { name, ..group }
+                .forbidden(&format!("impersonating the {what} group is not allowed")));
         }
-        authorize(authorizer, &asked).await?;
+    }
+    let groups = wanted.groups.iter().map(|name| Attributes { name, ..group }).collect();
+    authorize_each(authorizer, groups, is_constrained.then_some(Attributes { name: "*", ..group })).await?;
+    let extra = Attributes { resource: "userextras", ..of_details };
+    if is_constrained
+        && let Some(what) = wanted.extra.iter().find_map(|(key, values)| invalid_extra(key, values))
+    {
+        return Err(extra.forbidden(&format!("impersonating {what}")));
+    }
+    let mut values = Vec::new();
+    for (subresource, names) in &wanted.extra {
+        values.extend(names.iter().map(|name| Attributes { subresource, name, ..extra }));
+    }
+    let all = is_constrained.then_some(Attributes { subresource: "*", name: "*", ..extra });
+    authorize_each(authorizer, values, all).await
+}
+
+/// If there are many, a permission for `all` is enough.
+async fn authorize_each(
+    authorizer: &Authorizer,
+    each: Vec<Attributes<'_>>,
+    all: Option<Attributes<'_>>,
+) -> Result<(), Status> {
+    if let Some(all) = all.filter(|_| each.len() >= MANY)
+        && authorizer.decide(&all).await.allows()
+    {
+        return Ok(());
+    }
+    for asked in &each {
+        authorize(authorizer, asked).await?;
     }
     Ok(())
 }
@@ -184,23 +236,19 @@ async fn authorize(authorizer: &Authorizer, asked: &Attributes<'_>) -> Result<()
     }
 }
 
-/// Why no constrained permission covers a claim.
-fn never_allowed(claim: &Claim) -> Option<String> {
-    let what = match (claim.resource, claim.subresource.as_str(), claim.name.as_str()) {
-        ("groups", _, "") => "the empty string group is not allowed".to_owned(),
-        ("groups", _, GROUP_MASTERS) => "the system:masters group is not allowed".to_owned(),
-        ("userextras", "", _) => "the empty string key in extra is not allowed".to_owned(),
-        ("userextras", key, value) => match key_errors(key).as_slice() {
-            [] if key != key.to_lowercase() => {
-                format!("a non-lowercase key in extra is not allowed: {}", quote(key))
-            }
-            [] if value.is_empty() => "the empty string value in extra is not allowed".to_owned(),
-            [] => return None,
-            errors => format!("an invalid key in extra is not allowed: {}", aggregate(errors)),
-        },
-        _ => return None,
-    };
-    Some(format!("impersonating {what}"))
+/// Why no constrained permission covers an entry of `extra`.
+fn invalid_extra(key: &str, values: &[String]) -> Option<String> {
+    Some(match key_errors(key).as_slice() {
+        _ if key.is_empty() => "the empty string key in extra is not allowed".to_owned(),
+        [] if key != key.to_lowercase() => {
+            format!("a non-lowercase key in extra is not allowed: {}", quote(key))
+        }
+        [] if values.iter().any(String::is_empty) => {
+            "the empty string value in extra is not allowed".to_owned()
+        }
+        [] => return None,
+        errors => format!("an invalid key in extra is not allowed: {}", aggregate(errors)),
+    })
 }
 
 fn key_errors(key: &str) -> Vec<FieldError> {
@@ -213,6 +261,7 @@ fn key_errors(key: &str) -> Vec<FieldError> {
 fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
     let mut wanted = User::default();
     let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let (mut names, mut uids) = (Vec::new(), Vec::new());
     for (name, value) in headers {
         let name = name.as_str();
         if !name.starts_with("impersonate-") {
@@ -222,8 +271,8 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
             .map_err(|_| Status::bad_request(format!("header {name} is not valid UTF-8")))?
             .to_string();
         match name {
-            USER => wanted.name = value,
-            UID => wanted.uid = value,
+            USER => names.push(value),
+            UID => uids.push(value),
             GROUP => wanted.groups.push(value),
             _ => {
                 if let Some(key) = name.strip_prefix(EXTRA_PREFIX) {
@@ -233,6 +282,8 @@ fn wanted(headers: &HeaderMap) -> Result<Option<User>, Status> {
             }
         }
     }
+    // Of a repeated header, the first one counts.
+    [wanted.name, wanted.uid] = [names, uids].map(|values| values.into_iter().next().unwrap_or_default());
     wanted.extra = extra;
     if !wanted.name.is_empty() {
         return Ok(Some(wanted));
@@ -261,41 +312,12 @@ fn describe(user: &User) -> String {
     format!("&user.DefaultInfo{{Name:{name}, UID:{uid}, Groups:{groups}, Extra:{extra}}}")
 }
 
-fn claims(wanted: &User, mode: Mode) -> Vec<Claim> {
-    let group_of_names = if mode == Mode::Legacy { "" } else { AUTHENTICATION_GROUP };
-    let claim = |group, resource, subresource: &str, namespace: &str, name: &str| Claim {
-        group,
-        resource,
-        subresource: subresource.to_string(),
-        namespace: namespace.to_string(),
-        name: name.to_string(),
-    };
-    let node = match mode {
-        Mode::AssociatedNode => Some("*"),
-        Mode::ArbitraryNode => node_name(wanted),
-        _ => None,
-    };
-    let mut claims = vec![match (user::split_service_account(&wanted.name), node) {
-        (Some((namespace, name)), _) => claim(group_of_names, "serviceaccounts", "", namespace, name),
-        (None, Some(node)) => claim(group_of_names, "nodes", "", "", node),
-        (None, None) => claim(group_of_names, "users", "", "", &wanted.name),
-    }];
-    if !wanted.uid.is_empty() {
-        claims.push(claim(AUTHENTICATION_GROUP, "uids", "", "", &wanted.uid));
-    }
-    claims.extend(wanted.groups.iter().map(|group| claim(group_of_names, "groups", "", "", group)));
-    for (key, values) in &wanted.extra {
-        claims.extend(values.iter().map(|value| claim(AUTHENTICATION_GROUP, "userextras", key, "", value)));
-    }
-    claims
-}
-
 /// Adds the groups that belong to the name.
 fn complete(mut user: User, mode: Mode) -> User {
     if matches!(mode, Mode::AssociatedNode | Mode::ArbitraryNode) {
         user.groups = vec!["system:nodes".to_string()];
     }
-    if let Some((namespace, _)) = user::split_service_account(&user.name)
+    if let Some((namespace, _)) = service_account(&user)
         && user.groups.is_empty()
     {
         user.groups =
@@ -333,40 +355,9 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_the_assumed_identity_is_a_claim_of_its_own() {
-        let headers = headers(&[
-            ("impersonate-user", "ann"),
-            ("impersonate-group", "dev"),
-            ("impersonate-group", "system:masters"),
-            ("impersonate-uid", "7"),
-            ("impersonate-extra-acme.com%2fproject", "x"),
-        ]);
-        let wanted = wanted(&headers).unwrap().unwrap();
-        let claims: Vec<String> = claims(&wanted, Mode::Legacy)
-            .iter()
-            .map(|claim| format!("{}/{}/{} {}", claim.group, claim.resource, claim.subresource, claim.name))
-            .collect();
-        assert_eq!(
-            claims,
-            [
-                "/users/ ann",
-                "authentication.k8s.io/uids/ 7",
-                "/groups/ dev",
-                "/groups/ system:masters",
-                "authentication.k8s.io/userextras/acme.com/project x",
-            ]
-        );
-    }
-
-    #[test]
-    fn a_service_account_is_claimed_in_its_namespace_and_gets_its_groups() {
+    fn a_service_account_gets_its_groups() {
         let headers = headers(&[("impersonate-user", "system:serviceaccount:ns:sa")]);
         let wanted = wanted(&headers).unwrap().unwrap();
-        let claim = &claims(&wanted, Mode::Legacy)[0];
-        assert_eq!(
-            (claim.resource, claim.namespace.as_str(), claim.name.as_str()),
-            ("serviceaccounts", "ns", "sa")
-        );
         let groups = complete(wanted, Mode::Legacy).groups;
         assert_eq!(groups, ["system:serviceaccounts", "system:serviceaccounts:ns", GROUP_AUTHENTICATED]);
     }

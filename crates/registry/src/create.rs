@@ -39,16 +39,18 @@ impl Registry {
     pub(crate) async fn create_object(
         &self,
         write: &Write<'_>,
+        name_in_path: &str,
         mut value: Value,
     ) -> Result<Arc<Object>, Status> {
         begin(write, &mut value);
         let sent = meta::of(&value);
-        let has_prefix = !sent.generate_name().is_empty();
-        let generated = has_prefix && sent.name().is_empty();
-        let asked = if generated { sent.generate_name() } else { sent.name() }.to_owned();
+        let asked = if sent.name().is_empty() { sent.generate_name() } else { sent.name() }.to_owned();
         let attributes = self.attributes(write, Operation::Create, &asked, None);
         self.mutate_new(&attributes, &mut value).await?;
+        crate::escalation::check(&self.environment, write, name_in_path, &value, None).await?;
         identify(write, &mut value);
+        let has_prefix = !meta::of(&value).generate_name().is_empty();
+        let generated = has_prefix && meta::of(&value).name().is_empty();
         // Only these are repeated: with another name or address, or after a change of a definition or a quota.
         let may_repeat = generated
             || write.resource.custom.is_some()
@@ -167,8 +169,8 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(write.stored()), name, &errors));
         }
+        crate::escalation::check_parameters(&self.environment, write, &value, None).await?;
         write.warn(|| validate::warnings(write.resource, &value));
-        crate::escalation::check(&self.environment, write, &value, None).await?;
         let attributes = self.attributes(write, Operation::Create, name, None);
         let charge = self.admission.validate(&attributes, &value).await?;
         if custom {

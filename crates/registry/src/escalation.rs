@@ -28,36 +28,40 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 /// The steps allow a role with 20 000 values from a user who holds 1 000 rules.
 const LIMITS: Limits = Limits { listed_max: 10_000, steps_max: 25_000_000 };
 
-/// Checks the creation (`old` is absent) or update of an object that grants permissions. Other kinds always pass.
+/// Checks the creation (`old` is absent) or update of a role or a binding. Other kinds always pass. As upstream, this
+/// comes before validation.
 pub(crate) async fn check(
     environment: &Environment,
     write: &Write<'_>,
+    name_in_path: &str,
     object: &Value,
     old: Option<&Value>,
 ) -> Result<(), Status> {
-    match &*write.resource.group {
-        GROUP | parameters::GROUP if write.caller.is_in(GROUP_MASTERS) => Ok(()),
-        GROUP => Box::pin(check_grant(environment, write, object, old)).await,
-        parameters::GROUP => Box::pin(parameters::check(environment, write, object, old)).await,
-        _ => Ok(()),
+    if write.resource.group != GROUP
+        || write.caller.is_in(GROUP_MASTERS)
+        || old.is_some_and(|old| changes_only_garbage_collection(object, old))
+    {
+        return Ok(());
+    }
+    let grant = Grant { environment, write, name_in_path, object, old };
+    match Box::pin(grant.check()).await {
+        // The writer's own permissions may be newer than the index.
+        Err(_) if environment.cacher.settle().await => Box::pin(grant.check()).await,
+        checked => checked,
     }
 }
 
-async fn check_grant(
+/// The same for a valid admission policy or its binding.
+pub(crate) async fn check_parameters(
     environment: &Environment,
     write: &Write<'_>,
     object: &Value,
     old: Option<&Value>,
 ) -> Result<(), Status> {
-    if old.is_some_and(|old| changes_only_garbage_collection(object, old)) {
+    if write.resource.group != parameters::GROUP || write.caller.is_in(GROUP_MASTERS) {
         return Ok(());
     }
-    let grant = Grant { environment, write, object, old };
-    match grant.check().await {
-        // The writer's own permissions may be newer than the index.
-        Err(_) if environment.cacher.settle().await => grant.check().await,
-        checked => checked,
-    }
+    Box::pin(parameters::check(environment, write, object, old)).await
 }
 
 fn changes_only_garbage_collection(object: &Value, old: &Value) -> bool {
@@ -77,6 +81,8 @@ fn changes_only_garbage_collection(object: &Value, old: &Value) -> bool {
 struct Grant<'a> {
     environment: &'a Environment,
     write: &'a Write<'a>,
+    /// Empty for a POST, so a permission for one name does not cover that.
+    name_in_path: &'a str,
     object: &'a Value,
     old: Option<&'a Value>,
 }
@@ -91,9 +97,7 @@ impl Grant<'_> {
     }
 
     async fn check_role(&self) -> Result<(), Status> {
-        // As upstream, a creation is authorized without a name, so a permission for one name does not cover it.
-        let name = self.old.map_or("", |old| meta::of(old).name());
-        if self.may("escalate", &self.write.resource.plural, name).await {
+        if self.may("escalate", group_resource(self.write.resource), self.name_in_path).await {
             return Ok(());
         }
         self.check_held(Rule::read_all(self.object)).await?;
@@ -111,23 +115,31 @@ impl Grant<'_> {
     async fn check_binding(&self) -> Result<(), Status> {
         let role = RoleBinding::of(self.object).role_ref();
         let (kind, name) = (role.kind(), role.name());
-        let plural = if kind == "ClusterRole" { CLUSTER_ROLES.plural } else { ROLES.plural };
-        if self.may("bind", plural, name).await {
+        let plural = match kind {
+            "ClusterRole" => CLUSTER_ROLES.plural,
+            "Role" => ROLES.plural,
+            _ => return Err(Status::unforeseen(format!("unsupported role reference kind: {}", quote(kind)))),
+        };
+        if self.may("bind", GroupResource::new(role.api_group(), plural), name).await {
             return Ok(());
         }
         match self.environment.authorizer.rbac().role_rules(kind, name, self.write.namespace) {
             Some(rules) => self.check_held(rules.to_vec()).await,
-            None => Err(Status::not_found(GroupResource::new(GROUP, plural), name)),
+            None if kind == "Role" && self.write.namespace.is_empty() => {
+                Err(Status::bad_request("Namespace parameter required."))
+            }
+            None if name.is_empty() => Err(Status::bad_request("Name parameter required.")),
+            None => Err(self.role_not_found(name)),
         }
     }
 
-    async fn may(&self, verb: &str, resource: &str, name: &str) -> bool {
+    async fn may(&self, verb: &str, roles: GroupResource<'_>, name: &str) -> bool {
         let attributes = Attributes {
             verb,
             is_resource: true,
-            api_group: GROUP,
+            api_group: roles.group,
             api_version: "*",
-            resource,
+            resource: roles.resource,
             namespace: self.write.namespace,
             name,
             ..Attributes::of_user(self.write.caller)
@@ -138,9 +150,15 @@ impl Grant<'_> {
     /// Fails if the caller lacks one of these permissions. The comparison runs beside the threads of requests.
     async fn check_held(&self, wanted: Vec<Rule>) -> Result<(), Status> {
         let caller = self.write.caller.clone();
-        let (owned, errors) = self.environment.authorizer.rbac().rules_for(&caller, self.write.namespace);
+        let (owned, missing) = self.environment.authorizer.rbac().rules_for(&caller, self.write.namespace);
+        let errors: Vec<Status> = missing.iter().map(|role| self.role_not_found(&role.name)).collect();
         let compare = move || refusal(&caller, &coverage::missing(&owned, &wanted, LIMITS), &errors);
         self.environment.pool.run(compare).await?.map_or(Ok(()), |why| Err(self.forbidden(&why)))
+    }
+
+    /// As upstream, the error names the resource of the request, not that of the role.
+    fn role_not_found(&self, name: &str) -> Status {
+        Status::not_found(group_resource(self.write.resource), name)
     }
 
     fn forbidden(&self, why: &str) -> Status {
@@ -149,7 +167,7 @@ impl Grant<'_> {
 }
 
 /// Upstream's text: one line per missing rule, sorted. `None` if nothing is missing.
-fn refusal(caller: &User, missing: &Missing, errors: &[String]) -> Option<String> {
+fn refusal(caller: &User, missing: &Missing, errors: &[Status]) -> Option<String> {
     if missing.rules.is_empty() {
         let why = "the rules are too many to compare with those of the user; split the role";
         return missing.is_incomplete.then(|| why.to_owned());
@@ -165,7 +183,7 @@ fn refusal(caller: &User, missing: &Missing, errors: &[String]) -> Option<String
         lines.join("\n")
     );
     if !errors.is_empty() {
-        text.push_str(&format!("; resolution errors: [{}]", errors.join(", ")));
+        text.push_str(&format!("; resolution errors: [{}]", apiconfig::aggregate(errors)));
     }
     Some(text)
 }

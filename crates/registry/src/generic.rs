@@ -7,7 +7,7 @@ use admission::{Admission, Attributes, Charge, Environment, Operation};
 use apiconfig::{Config, ConfigError};
 use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
-use apimachinery::{Value, json, managed_fields, meta};
+use apimachinery::{Value, json, managed_fields, meta, validate};
 use apirequest::User;
 use apirequest::blocking::BlockingPool;
 use auth::authz::Authorizer;
@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 use storage::etcd::{Storage, stored_size_bytes};
 use storage::feed::Reader;
 use storage::record::Encoded;
-use storage::{Cacher, OpenError, StoreClients, group_resource};
+use storage::{Cacher, OpenError, StoreClients, group_kind, group_resource};
 use supervise::Tasks;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -148,6 +148,11 @@ impl Registry {
         Box::pin(async move {
             let resource = kinds::find("", "v1", "namespaces").ok_or_else(Status::no_such_resource)?;
             let (caller, namespace) = (User::server(), serde_json::json!({"metadata": {"name": name}}));
+            // The server's own writes are not validated, but this name comes from a client.
+            let errors = validate::create(resource, &namespace);
+            if !errors.is_empty() {
+                return Err(Status::invalid(group_kind(resource), name, &errors));
+            }
             self.create(&Write::by_server(&caller, resource, "", ""), namespace).await.map(drop)
         })
     }

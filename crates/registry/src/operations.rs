@@ -18,7 +18,17 @@ type Outcome<'a, T> = BoxFuture<'a, Result<T, Status>>;
 impl Registry {
     /// `value` was checked against the schema, and has the namespace of the request.
     pub fn create<'a>(&'a self, write: &'a Write<'_>, value: Value) -> Outcome<'a, Arc<Object>> {
-        Box::pin(self.create_object(write, value))
+        self.create_at(write, "", value)
+    }
+
+    /// Like `create`, for a PUT or a PATCH, whose path has a name.
+    pub fn create_at<'a>(
+        &'a self,
+        write: &'a Write<'_>,
+        name: &'a str,
+        value: Value,
+    ) -> Outcome<'a, Arc<Object>> {
+        Box::pin(self.create_object(write, name, value))
     }
 
     /// Creates objects that the server needs, as many per transaction as the store allows. Returns `false` if one of

@@ -213,6 +213,7 @@ impl Registry {
         let attributes = self.attributes(write, Operation::Update, name, Some(old.value()));
         self.admission.mutate(&attributes, &mut new).await?;
         write.drop_repeated_owners(&mut new, Stage::Admitted);
+        crate::escalation::check(&self.environment, write, name, &new, Some(old.value())).await?;
         let mut new = if custom { new } else { to_storage(resource, new) };
         let config = self.config();
         crate::disabled_fields::drop_disabled(&config.feature_gates, stored, &mut new, Some(before.value()));
@@ -239,6 +240,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(stored), name, &errors));
         }
+        crate::escalation::check_parameters(&self.environment, write, &new, Some(old.value())).await?;
         write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
         let charge = self.admission.validate(&attributes, &new).await?;
         if custom {
@@ -247,7 +249,6 @@ impl Registry {
         if same_content(&new, old.value()) {
             return Ok((Next::Unchanged, Vec::new()));
         }
-        crate::escalation::check(&self.environment, write, &new, Some(old.value())).await?;
         if rest::should_delete_during_update(stored, &new) {
             let extra = self.release(stored, old.value()).await?;
             return Ok((Next::Remove(new), extra));

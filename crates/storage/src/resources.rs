@@ -43,6 +43,7 @@ macro_rules! constants {
 }
 
 constants! {
+    BINDINGS = "" "bindings",
     CONFIG_MAPS = "" "configmaps",
     EVENTS = "" "events",
     LIMIT_RANGES = "" "limitranges",
@@ -80,11 +81,13 @@ constants! {
     CLUSTER_ROLES = "rbac.authorization.k8s.io" "clusterroles",
     ROLE_BINDINGS = "rbac.authorization.k8s.io" "rolebindings",
     ROLES = "rbac.authorization.k8s.io" "roles",
+    DEVICE_CLASSES = "resource.k8s.io" "deviceclasses",
     RESOURCE_CLAIMS = "resource.k8s.io" "resourceclaims",
     RESOURCE_SLICES = "resource.k8s.io" "resourceslices",
     PRIORITY_CLASSES = "scheduling.k8s.io" "priorityclasses",
     CSI_DRIVERS = "storage.k8s.io" "csidrivers",
     CSI_NODES = "storage.k8s.io" "csinodes",
     STORAGE_CLASSES = "storage.k8s.io" "storageclasses",
+    VOLUME_ATTRIBUTES_CLASSES = "storage.k8s.io" "volumeattributesclasses",
     VOLUME_ATTACHMENTS = "storage.k8s.io" "volumeattachments",
 }

@@ -3,9 +3,11 @@
 //!
 //! Source: upstream `plugin/pkg/admission/alwayspullimages`.
 
+use std::collections::HashSet;
+
 use apimachinery::Value;
 use apimachinery::status::{FieldError, Path, Status};
-use apimachinery::views::corev1::{Pod, PodMut};
+use apimachinery::views::corev1::{Container, Pod, PodMut};
 use apimachinery::views::{View, ViewMut};
 use auth::pod_references::{all_containers, container_lists};
 use storage::resources::PODS;
@@ -16,11 +18,11 @@ const ALWAYS: &str = "Always";
 
 /// Whether this is a creation, or an update with another image.
 fn has_new_images(attributes: &Attributes<'_>, pod: &Value) -> bool {
-    let is_old = |image: &str| {
-        attributes.old.is_some_and(|old| all_containers(Pod::of(old).spec()).any(|old| old.image() == image))
+    let Some(old) = attributes.old.filter(|_| attributes.updates(PODS)) else {
+        return attributes.creates(PODS);
     };
-    attributes.creates(PODS)
-        || attributes.updates(PODS) && !all_containers(Pod::of(pod).spec()).all(|new| is_old(new.image()))
+    let known: HashSet<&str> = all_containers(Pod::of(old).spec()).map(Container::image).collect();
+    all_containers(Pod::of(pod).spec()).any(|container| !known.contains(container.image()))
 }
 
 pub(crate) fn admit(attributes: &Attributes<'_>, pod: &mut Value) {
@@ -39,22 +41,32 @@ pub(crate) fn admit(attributes: &Attributes<'_>, pod: &mut Value) {
     }
 }
 
+/// Policies and webhooks may have changed the pod.
 pub(crate) fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<(), Status> {
     if !has_new_images(attributes, pod) {
         return Ok(());
     }
-    for (field, containers) in container_lists(Pod::of(pod).spec()) {
+    let (spec, root, mut errors) = (Pod::of(pod).spec(), Path::new("spec"), Vec::new());
+    let mut require_always = |path: &Path<'_>, policy: &str| {
+        if policy != ALWAYS {
+            errors.push(attributes.forbidden(FieldError::not_supported(path, policy, &[ALWAYS])));
+        }
+    };
+    for (field, containers) in container_lists(spec) {
         for (index, container) in containers.iter().enumerate() {
-            let policy = container.image_pull_policy();
-            if policy != ALWAYS {
-                let error = FieldError::not_supported(
-                    &Path::new("spec").child(field).index(index).child("imagePullPolicy"),
-                    policy,
-                    &[ALWAYS],
-                );
-                return Err(attributes.forbidden(error));
-            }
+            require_always(
+                &root.child(field).index(index).child("imagePullPolicy"),
+                container.image_pull_policy(),
+            );
         }
     }
-    Ok(())
+    for (index, volume) in spec.volumes().iter().enumerate() {
+        if let Some(image) = volume.image().option() {
+            require_always(
+                &root.child("volumes").index(index).child("image").child("pullPolicy"),
+                image.pull_policy(),
+            );
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(Status::unforeseen(apiconfig::aggregate(&errors))) }
 }

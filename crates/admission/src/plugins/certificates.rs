@@ -5,7 +5,7 @@
 
 use apimachinery::Value;
 use apimachinery::groups::certificates::x509::subject_organizations;
-use apimachinery::status::Status;
+use apimachinery::status::{Status, quote};
 use apimachinery::views::View;
 use apimachinery::views::certificatesv1::CertificateSigningRequest;
 use apirequest::user::GROUP_MASTERS;
@@ -34,7 +34,7 @@ pub(crate) async fn check_signing(attributes: &Attributes<'_>, new: &Value) -> R
         return Ok(());
     }
     let (new, old) = (CertificateSigningRequest::of(new).status(), old_csr(attributes).status());
-    if new.certificate() == old.certificate() && new.conditions().as_slice() == old.conditions().as_slice() {
+    if new.certificate() == old.certificate() && new.conditions().is_same(old.conditions()) {
         return Ok(());
     }
     authorize(attributes, "sign").await
@@ -65,6 +65,7 @@ async fn authorize(attributes: &Attributes<'_>, verb: &str) -> Result<(), Status
             name,
             is_resource: true,
             api_group: CERTIFICATE_SIGNING_REQUESTS.group,
+            api_version: "*",
             resource: "signers",
             ..authz::Attributes::of_user(attributes.caller)
         };
@@ -74,5 +75,5 @@ async fn authorize(attributes: &Attributes<'_>, verb: &str) -> Result<(), Status
         }
     }
     Err(attributes
-        .forbidden(format_args!("user not permitted to {verb} requests with signerName \"{signer}\"")))
+        .forbidden(format_args!("user not permitted to {verb} requests with signerName {}", quote(signer))))
 }

@@ -10,12 +10,12 @@ use apimachinery::status::Status;
 use apimachinery::views::View;
 use apimachinery::views::corev1::Event;
 use parking_lot::Mutex;
-use storage::resources::{EVENTS, EVENTS_V1};
+use storage::resources::EVENTS;
 use tokio::time::Instant;
 
 use super::ConfigError;
+use crate::Attributes;
 use crate::configuration::{check_type, only_fields};
-use crate::{Attributes, Operation};
 
 const VERSIONS: &[&str] = &["eventratelimit.admission.k8s.io/v1alpha1"];
 /// Default limit of buckets.
@@ -55,8 +55,8 @@ impl Limits {
     }
 
     pub(crate) fn check(&self, attributes: &Attributes<'_>, event: &Value) -> Result<(), Status> {
-        let is_event = matches!(attributes.resource_id(), EVENTS | EVENTS_V1);
-        if !is_event || attributes.operation == Operation::Delete || attributes.options.dry_run {
+        // As upstream, the events of `events.k8s.io` have no limit.
+        if !attributes.creates_or_updates(EVENTS) || attributes.options.dry_run {
             return Ok(());
         }
         let now = Instant::now();
@@ -65,11 +65,11 @@ impl Limits {
             (!limit.take(&key, now)).then(|| format!("limit reached on type {} for key {key}", limit.type_))
         });
         let reached: Vec<String> = reached.collect();
-        match reached.as_slice() {
-            [] => Ok(()),
-            [one] => Err(Status::too_many_requests(one, 0)),
-            several => Err(Status::too_many_requests(format!("[{}]", several.join(", ")), 0)),
+        if reached.is_empty() {
+            return Ok(());
         }
+        let message = format!("Too many requests: {}", apiconfig::aggregate(&reached));
+        Err(Status { details: None, ..Status::too_many_requests(message, 0) })
     }
 }
 
@@ -94,6 +94,13 @@ impl Limit {
         };
         #[allow(clippy::cast_precision_loss)] // rates are small
         let rate = |field: &str| positive(field).map(|number| number as f64);
+        if let Some(size) = limit["cacheSize"].as_i64().filter(|size| *size < 0) {
+            return Err(ConfigError::invalid(
+                format!("limits[{index}].cacheSize"),
+                size,
+                "must not be negative",
+            ));
+        }
         let buckets_max = match limit["cacheSize"].as_u64().and_then(|size| usize::try_from(size).ok()) {
             None | Some(0) => BUCKETS_MAX,
             Some(size) => size,
@@ -176,6 +183,7 @@ mod tests {
                 "limits[0].qps: Invalid value: 0: must be positive",
             ),
             (json!([{"type": "User", "qps": 1}]), "limits[0].burst"),
+            (json!([{"type": "User", "qps": 1, "burst": 1, "cacheSize": -1}]), "must not be negative"),
         ] {
             assert!(limits(given.clone()).err().unwrap().to_string().contains(expected), "{given}");
         }

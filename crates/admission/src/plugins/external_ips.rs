@@ -1,5 +1,7 @@
 //! DenyServiceExternalIPs: a service may keep its external IPs, but not get new ones.
 
+use std::collections::HashSet;
+
 use apimachinery::Value;
 use apimachinery::status::Status;
 use apimachinery::views::View;
@@ -12,8 +14,8 @@ pub(crate) fn check(attributes: &Attributes<'_>, service: &Value) -> Result<(), 
     if !attributes.creates_or_updates(SERVICES) {
         return Ok(());
     }
-    let is_old =
-        |ip: &str| attributes.old.is_some_and(|old| Service::of(old).spec().external_ips().contains(ip));
-    let has_no_new = Service::of(service).spec().external_ips().iter().all(is_old);
+    let old = Service::of(attributes.old.unwrap_or(&Value::Null));
+    let known: HashSet<&str> = old.spec().external_ips().iter().collect();
+    let has_no_new = Service::of(service).spec().external_ips().iter().all(|ip| known.contains(ip));
     attributes.require(has_no_new, "Use of external IPs is denied by admission control")
 }

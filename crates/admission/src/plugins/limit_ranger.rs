@@ -2,11 +2,13 @@
 //!
 //! Source: upstream plugin/pkg/admission/limitranger. Not here: the defaults of a LimitRange itself (apimachinery).
 
+use std::collections::HashSet;
+
 use apimachinery::amounts::{self, Amounts, Side};
 use apimachinery::status::Status;
 use apimachinery::views::corev1::{LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, PodMut};
 use apimachinery::views::{Map, MapMut, Place, Quantity, View, ViewMut};
-use apimachinery::{Value, meta};
+use apimachinery::{Value, defaults, meta, quantity};
 use storage::resources::{LIMIT_RANGES, PERSISTENT_VOLUME_CLAIMS, PODS};
 
 use crate::{Attributes, Operation};
@@ -34,6 +36,10 @@ pub(crate) fn admit(attributes: &Attributes<'_>, pod: &mut Value) {
     }
     for range in attributes.cached_in_namespace(LIMIT_RANGES) {
         set_defaults(range.value(), pod);
+        // The pod's own requests default to those of its containers.
+        if Pod::of(pod).spec().resources().is_set() {
+            defaults::apply(attributes.resource, pod);
+        }
     }
 }
 
@@ -93,7 +99,9 @@ pub(crate) fn check(attributes: &Attributes<'_>, value: &Value) -> Result<(), St
         let validate = if is_pod { pod_errors } else { claim_errors };
         let errors = validate(range.value(), value);
         if !errors.is_empty() {
-            return Err(attributes.forbidden(apiconfig::aggregate(&errors)));
+            let mut seen = HashSet::new();
+            let distinct: Vec<_> = errors.iter().filter(|error| seen.insert(*error)).collect();
+            return Err(attributes.forbidden(apiconfig::aggregate(&distinct)));
         }
     }
     Ok(())
@@ -109,11 +117,18 @@ fn pod_errors(range: &Value, pod: &Value) -> Vec<String> {
         }
     }
     for limit in of_type(range, "Pod") {
-        let of = |side: Side| amounts::of_spec(pod, side);
-        validate(limit, &of(Side::Requests), Some(&of(Side::Limits)), &mut errors);
+        let resources = spec.resources();
+        let of = |side: Side, own| {
+            let mut total = amounts::of_containers(spec, side);
+            let own = read(own);
+            let replacing = own.iter().filter(|(name, _)| matches!(*name, "cpu" | "memory"));
+            replacing.for_each(|(name, amount)| total.set(name, amount));
+            total
+        };
+        let (requests, limits) =
+            (of(Side::Requests, resources.requests()), of(Side::Limits, resources.limits()));
+        validate(limit, &requests, Some(&limits), &mut errors);
     }
-    let mut seen = std::collections::BTreeSet::new();
-    errors.retain(|error| seen.insert(error.clone()));
     errors
 }
 
@@ -162,8 +177,10 @@ fn validate(
             errors.push(format!("{rule}, but no {missing} is specified or {missing} is 0"));
             continue;
         };
-        let ratio = limit.to_f64() / request.to_f64();
-        if ratio > max.to_f64() {
+        // In whole thousandths, as upstream: 2.1 / 0.7 is more than 3 in floating point.
+        let thousandths = |amount: quantity::Quantity| (amount.to_f64() * 1e3).round();
+        let ratio = thousandths(limit) / thousandths(request);
+        if ratio * 1e3 > thousandths(max) {
             errors.push(format!("{rule}, but provided ratio is {ratio:.6}"));
         }
     }

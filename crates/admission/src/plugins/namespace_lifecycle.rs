@@ -1,4 +1,4 @@
-//! Requires that the namespace of a new object exists and is not being deleted, and protects some namespaces.
+//! Objects are written only in namespaces that exist, and not created in terminating ones. Protects some namespaces.
 //!
 //! Plugins: NamespaceLifecycle, NamespaceExists, and NamespaceAutoProvision, which creates missing namespaces.
 
@@ -18,7 +18,8 @@ pub(crate) async fn check(attributes: &Attributes<'_>) -> Result<(), Status> {
             attributes.is(Operation::Delete, NAMESPACES, "") && IMMORTAL.contains(&attributes.name);
         return attributes.require(!is_immortal, "this namespace may not be deleted");
     }
-    if attributes.operation == Operation::Update || !attributes.resource.namespaced {
+    let is_update = attributes.operation == Operation::Update;
+    if !attributes.resource.namespaced || is_update && attributes.is_from_server() {
         return Ok(());
     }
     // The response to a permission review must not reveal which namespaces exist.
@@ -29,7 +30,7 @@ pub(crate) async fn check(attributes: &Attributes<'_>) -> Result<(), Status> {
     let Some(namespace) = attributes.look_up(NAMESPACES, attributes.namespace).await? else {
         return Err(Status::not_found(NAMESPACES.into(), attributes.namespace));
     };
-    if !is_terminating(Namespace::of(namespace.value())) {
+    if is_update || !is_terminating(Namespace::of(namespace.value())) {
         return Ok(());
     }
     let why = format!(
@@ -43,7 +44,7 @@ pub(crate) async fn check(attributes: &Attributes<'_>) -> Result<(), Status> {
     }))
 }
 
-/// Also for updates and deletes, which NamespaceLifecycle ignores.
+/// Also for deletes, which NamespaceLifecycle ignores.
 pub(crate) async fn must_exist(attributes: &Attributes<'_>) -> Result<(), Status> {
     if !attributes.resource.namespaced
         || attributes.look_up(NAMESPACES, attributes.namespace).await?.is_some()

@@ -36,13 +36,15 @@ fn needed<'a>(old: Pod<'a>, new: Pod<'a>) -> Vec<&'static str> {
     let of_init_containers = |pod: Pod<'a>| {
         let containers = pod.spec().init_containers().iter();
         let not_sidecars = containers.filter(|container| container.restart_policy() != Some("Always"));
-        not_sidecars.map(|container| container.resources().json())
+        not_sidecars.map(|container| container.resources())
     };
     let mut needed = Vec::new();
-    if old.spec().resources().json() != new.spec().resources().json() {
+    if old.spec().resources().is_set() != new.spec().resources().is_set()
+        || !old.spec().resources().is_same(new.spec().resources())
+    {
         needed.push("InPlacePodLevelResourcesVerticalScaling");
     }
-    if of_init_containers(old).ne(of_init_containers(new)) {
+    if of_init_containers(old).zip(of_init_containers(new)).any(|(old, new)| !old.is_same(new)) {
         needed.push("InPlacePodVerticalScalingInitContainers");
     }
     needed

@@ -4,29 +4,31 @@
 //! Not here: reads, and which resources a kubelet may write at all (authorization).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use apimachinery::groups::certificates::x509::subject_common_name;
-use apimachinery::status::Status;
+use apimachinery::status::{GroupResource, Status};
 use apimachinery::views::authenticationv1::TokenRequest;
 use apimachinery::views::certificatesv1::CertificateSigningRequest;
-use apimachinery::views::corev1::{
-    Node, PersistentVolumeClaim, PersistentVolumeClaimStatus, PersistentVolumeClaimStatusMut, Pod,
-};
+use apimachinery::views::corev1::{Node, PersistentVolumeClaim, PersistentVolumeClaimMut, Pod};
 use apimachinery::views::resourcev1::ResourceSlice;
 use apimachinery::views::{View, ViewMut, metav1};
 use apimachinery::{Value, meta};
-use auth::authz;
 use auth::authz::node::{NODE_LEASES, USER_PREFIX, node_of};
 use auth::pod_references::MIRROR;
 use storage::item;
+use storage::object::Object;
 use storage::resources::{
     CERTIFICATE_SIGNING_REQUESTS, CSI_NODES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_SLICES,
-    SERVICE_ACCOUNTS,
+    ResourceId, SERVICE_ACCOUNTS,
 };
 
 use crate::{Attributes, Operation};
 
+mod audiences;
 mod references;
+
+use references::Reference;
 
 /// Labels with Kubernetes' prefixes that a kubelet may set on its node. Source: k8s.io/kubelet
 /// pkg/apis/well_known_labels.go.
@@ -53,8 +55,8 @@ pub(crate) async fn check(attributes: &Attributes<'_>, value: &Value) -> Result<
     let user = &attributes.caller.name;
     attributes.require(!node.is_empty(), format_args!("could not determine node from user {user:?}"))?;
     // A generated name is not the node's name.
-    let unnamed = attributes.creates(attributes.resource_id()) && meta::of(value).name().is_empty();
-    let attributes = &Attributes { name: if unnamed { "" } else { attributes.name }, ..*attributes };
+    let is_new = attributes.creates(attributes.resource_id());
+    let name = if is_new { meta::of(value).name() } else { attributes.name };
     match (attributes.resource_id(), attributes.subresource) {
         (PODS, "") => check_pod(attributes, node, Pod::of(value)).await,
         (PODS, "status") => check_pod_status(attributes, node, Pod::of(value)),
@@ -62,20 +64,29 @@ pub(crate) async fn check(attributes: &Attributes<'_>, value: &Value) -> Result<
         (PODS, other) => Err(attributes.forbidden(format_args!(
             "unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"
         ))),
-        (NODES, _) => check_node(attributes, node, Node::of(value)),
+        (NODES, _) => check_node(attributes, node, name, Node::of(value)),
         (PERSISTENT_VOLUME_CLAIMS, _) => check_claim(attributes, node, PersistentVolumeClaim::of(value)),
         (SERVICE_ACCOUNTS, "token") => check_token(attributes, node, TokenRequest::of(value)).await,
-        (LEASES, _) => check_lease(attributes, node),
-        (CSI_NODES, _) => attributes.require(
-            attributes.name == node,
-            "can only access CSINode with the same name as the requesting node",
-        ),
+        (LEASES, _) => check_lease(attributes, node, name),
+        (CSI_NODES, _) => attributes
+            .require(name == node, "can only access CSINode with the same name as the requesting node"),
         (RESOURCE_SLICES, _) => check_slice(attributes, node, ResourceSlice::of(value)),
         (CERTIFICATE_SIGNING_REQUESTS, _) => {
             check_csr(attributes, node, CertificateSigningRequest::of(value))
         }
         _ => Ok(()),
     }
+}
+
+/// An object that must exist. The error names the resource in the singular, as upstream's caches do.
+async fn get(
+    attributes: &Attributes<'_>,
+    id: ResourceId<'static>,
+    namespace: &str,
+    name: &str,
+) -> Result<Arc<Object>, Status> {
+    let found = attributes.look_up(id, &item(namespace, name)).await?;
+    found.ok_or_else(|| Status::not_found(GroupResource::new(id.group, &id.v1().kind.to_lowercase()), name))
 }
 
 /// For comparing whole fields, which `Meta` does not return.
@@ -110,13 +121,14 @@ async fn check_pod(attributes: &Attributes<'_>, node: &str, pod: Pod<'_>) -> Res
     };
     require(owner.controller, "can only create pods with a controller owner reference set to itself")?;
     require(!owner.block_owner_deletion, "must not set blockOwnerDeletion on an owner reference")?;
-    let Some(found) = attributes.look_up(NODES, node).await? else {
-        return Err(Status::not_found(NODES.into(), node));
-    };
+    let found = get(attributes, NODES, "", node).await?;
     let (uid, sent) = (meta::of(found.value()).uid(), owner.uid);
     attributes.require(uid == sent, format_args!("node {node} UID mismatch: expected {sent} got {uid}"))?;
     match references::first(pod.spec()) {
-        Some(what) => require(false, &format!("can not create pods that reference {what}")),
+        Some(Reference::To(what)) => require(false, &format!("can not create pods that reference {what}")),
+        Some(Reference::UnknownSource { volume }) => Err(attributes.forbidden(format_args!(
+            "error checking mirror pod for API references: unknown source for projected volume {volume:?}"
+        ))),
         None => Ok(()),
     }
 }
@@ -145,26 +157,25 @@ fn check_pod_status(attributes: &Attributes<'_>, node: &str, new: Pod<'_>) -> Re
 }
 
 async fn check_eviction(attributes: &Attributes<'_>, node: &str) -> Result<(), Status> {
-    let Some(pod) = attributes.look_up(PODS, &item(attributes.namespace, attributes.name)).await? else {
-        return Err(Status::not_found(PODS.into(), attributes.name));
-    };
+    let pod = get(attributes, PODS, attributes.namespace, attributes.name).await?;
     attributes.require(
         Pod::of(pod.value()).spec().node_name() == node,
         format_args!("node {node} can only evict pods with spec.nodeName set to itself"),
     )
 }
 
-fn check_node(attributes: &Attributes<'_>, node: &str, new: Node<'_>) -> Result<(), Status> {
+fn check_node(attributes: &Attributes<'_>, node: &str, name: &str, new: Node<'_>) -> Result<(), Status> {
     let require = |is_allowed, action: &str| {
         attributes.require(is_allowed, format_args!("node {node:?} is not allowed to {action}"))
     };
-    require(attributes.name == node, &format!("modify node {:?}", attributes.name))?;
+    require(name == node, &format!("modify node {name:?}"))?;
     if attributes.operation == Operation::Delete {
         return Ok(());
     }
     let old = Node::of(attributes.old.unwrap_or(&Value::Null));
     let source = new.spec().config_source();
-    let has_no_new_source = !source.is_set() || source.json() == old.spec().config_source().json();
+    let has_no_new_source =
+        !source.is_set() || old.spec().config_source().option().is_some_and(|old| old.is_same(source));
     let forbidden: BTreeSet<&str> = changed_labels(new, old).filter(|key| is_forbidden(key)).collect();
     let labels = Vec::from_iter(forbidden).join(", ");
     if !old.is_set() {
@@ -192,15 +203,12 @@ fn is_forbidden(label: &str) -> bool {
     lies_in(RESTRICTED_DOMAIN) || ((lies_in("kubernetes.io") || lies_in("k8s.io")) && !is_own)
 }
 
-fn check_lease(attributes: &Attributes<'_>, node: &str) -> Result<(), Status> {
+fn check_lease(attributes: &Attributes<'_>, node: &str, name: &str) -> Result<(), Status> {
     attributes.require(
         attributes.namespace == NODE_LEASES,
         format_args!("can only access leases in the {NODE_LEASES:?} system namespace"),
     )?;
-    attributes.require(
-        attributes.name == node,
-        "can only access node lease with the same name as the requesting node",
-    )
+    attributes.require(name == node, "can only access node lease with the same name as the requesting node")
 }
 
 fn check_claim(
@@ -211,30 +219,34 @@ fn check_claim(
     let Some(old) = attributes.old.filter(|_| attributes.subresource == "status") else {
         return Err(attributes.forbidden("may only update PVC status"));
     };
-    attributes.require(
-        changes_only_resize_status(new, PersistentVolumeClaim::of(old)),
-        format_args!(
-            "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
-        ),
-    )
+    match other_change(new, PersistentVolumeClaim::of(old)) {
+        None => Ok(()),
+        Some(part) => Err(attributes.forbidden(format_args!(
+            "node {node:?} is not allowed to update fields other than status.quantity and status.conditions: {part} differs"
+        ))),
+    }
 }
 
-fn changes_only_resize_status(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>) -> bool {
-    let other_status = |claim: PersistentVolumeClaim<'_>| {
-        let mut rest = claim.status().json().clone();
-        let mut status = PersistentVolumeClaimStatusMut::of(&mut rest);
+/// The first part of a claim that changes in other fields than those of a resize.
+fn other_change(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>) -> Option<&'static str> {
+    let [new, old] = [new, old].map(|claim| {
+        let mut rest = claim.json().clone();
+        let mut claim = PersistentVolumeClaimMut::of(&mut rest);
+        claim.metadata().set_resource_version("").set_managed_fields(Vec::new());
+        let mut status = claim.status();
         status.capacity().remove();
         status.conditions().remove();
         status.allocated_resource_statuses().remove();
         status.allocated_resources().remove();
         rest
-    };
-    let (new_meta, old_meta) = (object_meta(new), object_meta(old));
-    new_meta.labels().is_same(old_meta.labels())
-        && new_meta.annotations().is_same(old_meta.annotations())
-        && new_meta.finalizers().is_same(old_meta.finalizers())
-        && new_meta.owner_references().is_same(old_meta.owner_references())
-        && PersistentVolumeClaimStatus::of(&other_status(new)).is_same(&other_status(old))
+    });
+    let (new, old) = (PersistentVolumeClaim::of(&new), PersistentVolumeClaim::of(&old));
+    let parts = [
+        ("metadata", object_meta(new).is_same(object_meta(old))),
+        ("spec", new.spec().is_same(old.spec())),
+        ("status", new.status().is_same(old.status())),
+    ];
+    parts.into_iter().find(|(_, is_same)| !is_same).map(|(part, _)| part)
 }
 
 fn check_slice(attributes: &Attributes<'_>, node: &str, slice: ResourceSlice<'_>) -> Result<(), Status> {
@@ -274,10 +286,7 @@ async fn check_token(
     let is_pod = bound.api_version() == "v1" && bound.kind() == "Pod" && !name.is_empty();
     attributes.require(is_pod, "node requested token not bound to a pod")?;
     attributes.require(!uid.is_empty(), "node requested token with a pod binding without a uid")?;
-    let namespace = attributes.namespace;
-    let Some(pod) = attributes.look_up(PODS, &item(namespace, name)).await? else {
-        return Err(Status::not_found(PODS.into(), name));
-    };
+    let pod = get(attributes, PODS, attributes.namespace, name).await?;
     let pod = Pod::of(pod.value());
     attributes.require(
         pod.metadata().uid() == uid,
@@ -290,26 +299,9 @@ async fn check_token(
     if !attributes.environment.config.feature_gates.is_on("ServiceAccountNodeAudienceRestriction") {
         return Ok(());
     }
-    let audiences = request.spec().audiences();
-    attributes.require(audiences.len() <= 1, "node may only request 0 or 1 audiences")?;
-    let audience = audiences.first().unwrap_or("");
-    if references::needs_audience(attributes, pod, audience) {
-        return Ok(());
-    }
-    let asked = authz::Attributes {
-        verb: "request-serviceaccounts-token-audience",
-        is_resource: true,
-        namespace,
-        resource: audience,
-        name: attributes.name,
-        ..authz::Attributes::of_user(attributes.caller)
-    };
-    let is_allowed = attributes.environment.authorize(&asked).await.allows();
-    let user = &attributes.caller.name;
-    attributes.require(
-        is_allowed,
-        format_args!("{user} is not authorized to request tokens for audience {audience:?}"),
-    )
+    let asked = request.spec().audiences();
+    attributes.require(asked.len() <= 1, "node may only request 0 or 1 audiences")?;
+    audiences::check(attributes, pod, asked.first().unwrap_or("")).await
 }
 
 #[cfg(test)]
@@ -330,7 +322,7 @@ mod tests {
             (json!({"phase": "Bound"}), false),
         ] {
             let new = json!({"status": status});
-            assert_eq!(changes_only_resize_status(View::of(&new), View::of(&old)), expected, "{new}");
+            assert_eq!(other_change(View::of(&new), View::of(&old)).is_none(), expected, "{new}");
         }
     }
 

@@ -11,9 +11,10 @@ use crate::Attributes;
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 pub(crate) fn admit(attributes: &Attributes<'_>, node: &mut Value) {
-    if attributes.creates(NODES)
-        && Node::of(node).spec().taints().iter().all(|taint| taint.key() != NOT_READY)
-    {
+    let is_tainted = |node: Node<'_>| {
+        node.spec().taints().iter().any(|taint| taint.key() == NOT_READY && taint.effect() == "NoSchedule")
+    };
+    if attributes.creates(NODES) && !is_tainted(Node::of(node)) {
         NodeMut::of(node).spec().taints().push(json!({"key": NOT_READY, "effect": "NoSchedule"}));
     }
 }

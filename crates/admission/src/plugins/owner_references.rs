@@ -3,6 +3,8 @@
 //!
 //! Plugin: OwnerReferencesPermissionEnforcement. Source: upstream plugin/pkg/admission/gc.
 
+use std::collections::HashSet;
+
 use apimachinery::status::Status;
 use apimachinery::views::metav1::OwnerReference;
 use apimachinery::views::{List, View};
@@ -16,7 +18,7 @@ pub(crate) async fn check(attributes: &Attributes<'_>, new: &Value) -> Result<()
     // When a pod's status is written, the strategy restores its owners.
     let is_pod_status = attributes.is_about(PODS) && attributes.subresource == "status";
     let (new, old) = (owners(new), owners(attributes.old.unwrap_or(&Value::Null)));
-    if attributes.operation == Operation::Delete || is_pod_status || new.as_slice() == old.as_slice() {
+    if attributes.operation == Operation::Delete || is_pod_status || new.is_same(old) {
         return Ok(());
     }
     let resource = attributes.resource;
@@ -26,6 +28,7 @@ pub(crate) async fn check(attributes: &Attributes<'_>, new: &Value) -> Result<()
             is_resource: true,
             namespace: attributes.namespace,
             api_group: &resource.group,
+            api_version: &resource.version,
             resource: &resource.plural,
             subresource: attributes.subresource,
             name: attributes.name,
@@ -37,20 +40,21 @@ pub(crate) async fn check(attributes: &Attributes<'_>, new: &Value) -> Result<()
         }
     }
     let blocks = |owner: &OwnerReference<'_>| owner.block_owner_deletion() == Some(true);
-    let blocked_before = |uid: &str| old.iter().filter(blocks).any(|known| known.uid() == uid);
+    let blocked: HashSet<&str> = old.iter().filter(blocks).map(|owner| owner.uid()).collect();
     let newly_blocked: Vec<_> =
-        new.iter().filter(blocks).filter(|owner| !blocked_before(owner.uid())).collect();
-    let finalizers = |group, resource, namespace, name| authz::Attributes {
+        new.iter().filter(blocks).filter(|owner| !blocked.contains(owner.uid())).collect();
+    let finalizers = |(api_group, api_version), resource, namespace, name| authz::Attributes {
         verb: "update",
         is_resource: true,
         namespace,
-        api_group: group,
+        api_group,
+        api_version,
         resource,
         subresource: "finalizers",
         name,
         ..authz::Attributes::of_user(attributes.caller)
     };
-    if newly_blocked.is_empty() || denial(attributes, &finalizers("*", "*", "", "*")).await.is_none() {
+    if newly_blocked.is_empty() || denial(attributes, &finalizers(("*", "*"), "*", "", "*")).await.is_none() {
         return Ok(());
     }
     let catalog = attributes.cacher().catalog();
@@ -63,7 +67,9 @@ pub(crate) async fn check(attributes: &Attributes<'_>, new: &Value) -> Result<()
             )));
         };
         let namespace = if owner.namespaced { attributes.namespace } else { "" };
-        if let Some(why) = denial(attributes, &finalizers(group, &owner.plural, namespace, name)).await {
+        if let Some(why) =
+            denial(attributes, &finalizers((group, version), &owner.plural, namespace, name)).await
+        {
             return Err(attributes.forbidden(format_args!(
                 "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {why}, <nil>"
             )));

@@ -1,4 +1,4 @@
-//! Protects volumes and claims in use from deletion, and allows claims to grow only if their class permits it.
+//! Protects volumes, claims and attributes classes in use from deletion. A claim may grow if its class permits it.
 //!
 //! Plugins: StorageObjectInUseProtection, PersistentVolumeClaimResize. Not here: removing the finalizers
 //! (crates/controllers).
@@ -8,7 +8,9 @@ use apimachinery::views::View;
 use apimachinery::views::corev1::PersistentVolumeClaim;
 use apimachinery::views::storagev1::StorageClass;
 use apimachinery::{Value, meta, quota};
-use storage::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
+use storage::resources::{
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_ATTRIBUTES_CLASSES,
+};
 
 use crate::Attributes;
 
@@ -16,6 +18,7 @@ pub(crate) fn add_protection_finalizer(attributes: &Attributes<'_>, value: &mut 
     let finalizer = match () {
         () if attributes.creates(PERSISTENT_VOLUMES) => "kubernetes.io/pv-protection",
         () if attributes.creates(PERSISTENT_VOLUME_CLAIMS) => "kubernetes.io/pvc-protection",
+        () if attributes.creates(VOLUME_ATTRIBUTES_CLASSES) => "kubernetes.io/vac-protection",
         () => return,
     };
     let mut finalizers: Vec<String> = meta::of(value).finalizers().map(str::to_owned).collect();

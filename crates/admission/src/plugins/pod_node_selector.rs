@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::status::Status;
+use apimachinery::status::{Status, quote};
 use apimachinery::views::corev1::{Pod, PodMut};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, names};
@@ -21,10 +21,10 @@ type Labels = BTreeMap<String, String>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SelectorError {
-    #[error("invalid selector: {0}")]
+    #[error("invalid selector: [{}]", .0.replace('=', " "))]
     NotAPair(String),
-    #[error("invalid selector: {pair}: {detail}")]
-    InvalidLabel { pair: String, detail: String },
+    #[error("{path}: Invalid value: {}: {}", quote(.text), .details.join("; "))]
+    InvalidLabel { path: String, text: String, details: Vec<String> },
 }
 
 /// The labels that pods may select, by namespace, and the default selector.
@@ -65,7 +65,7 @@ impl NodeSelectors {
         };
         let mut own = Pod::of(pod).spec().node_selector().iter();
         let is_allowed = own.all(|(key, value)| allowed.get(key).is_some_and(|allowed| value == allowed));
-        attributes.require(is_allowed, "pod node label selector labels conflict with its namespace whitelist")
+        require(is_allowed, pod, "pod node label selector labels conflict with its namespace whitelist")
     }
 
     /// The node selector of the namespace, if it does not conflict with the pod's.
@@ -79,10 +79,14 @@ impl NodeSelectors {
         };
         let own = Pod::of(pod).spec().node_selector();
         let agrees = wanted.iter().all(|(key, value)| own.get(key).is_none_or(|own| own == value));
-        attributes
-            .require(agrees, "pod node label selector conflicts with its namespace node label selector")?;
+        require(agrees, pod, "pod node label selector conflicts with its namespace node label selector")?;
         Ok(wanted)
     }
+}
+
+/// Unlike other plugins, this one does not name a pod by its `generateName`.
+fn require(is_allowed: bool, pod: &Value, why: &str) -> Result<(), Status> {
+    if is_allowed { Ok(()) } else { Err(Status::forbidden(PODS.into(), meta::of(pod).name(), why)) }
 }
 
 /// `a=b,c=d`
@@ -92,8 +96,13 @@ fn labels(selector: &str) -> Result<Labels, SelectorError> {
         let pair = part.split_once('=').filter(|(_, value)| !value.contains('='));
         let (key, value) = pair.ok_or_else(|| SelectorError::NotAPair(part.to_owned()))?;
         let (key, value) = (key.trim(), value.trim());
-        if let Some(detail) = names::qualified_name(key).into_iter().chain(names::label_value(value)).next() {
-            return Err(SelectorError::InvalidLabel { pair: part.to_owned(), detail });
+        for (path, text, details) in [
+            ("<nil>".to_owned(), key, names::qualified_name(key)),
+            (format!("[{key}]"), value, names::label_value(value)),
+        ] {
+            if !details.is_empty() {
+                return Err(SelectorError::InvalidLabel { path, text: text.to_owned(), details });
+            }
         }
         labels.insert(key.to_owned(), value.to_owned());
     }

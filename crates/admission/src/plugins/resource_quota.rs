@@ -6,19 +6,21 @@
 //! Not here: the usage of an object (apimachinery `quota`), and the recount after deletions (controllers).
 
 mod accessor;
+mod devices;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use apimachinery::amounts::Amounts;
-use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
 use apimachinery::views::View;
-use apimachinery::views::corev1::{self, PersistentVolumeClaim, ScopedResourceSelectorRequirement};
+use apimachinery::views::corev1::{self, ScopedResourceSelectorRequirement};
 use apimachinery::{Value, meta, quota};
 use apirequest::now_s;
 use storage::object::Object;
-use storage::resources::{PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_CLAIMS, RESOURCE_QUOTAS, SERVICES};
+use storage::resources::{
+    BINDINGS, EVENTS, EVENTS_V1, PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_CLAIMS, RESOURCE_QUOTAS, SERVICES,
+};
 
 use super::ConfigError;
 use crate::configuration::{check_type, only_fields, texts};
@@ -73,7 +75,7 @@ impl ResourceQuota {
             return Ok(Charge::default());
         }
         let quotas = attributes.cached_in_namespace(RESOURCE_QUOTAS);
-        let counts = |quota: &Arc<Object>| counted_names(attributes.resource, quota.value()).next().is_some();
+        let counts = |quota: &Arc<Object>| !counted_names(attributes, quota.value()).is_empty();
         if self.limited.is_empty() && !quotas.iter().any(counts) {
             return Ok(Charge::default());
         }
@@ -93,19 +95,21 @@ impl ResourceQuota {
         new: &Value,
         quotas: &[Arc<Object>],
     ) -> Result<Vec<(Arc<Object>, Amounts)>, Status> {
-        let (resource, now_s) = (attributes.resource, now_s());
-        let usage = quota::usage(resource, new, now_s);
-        let mut growth = usage.clone();
-        if let Some(old) = attributes.old {
-            growth = usage.above(&quota::usage(resource, old, now_s));
-        }
+        let resource = attributes.resource;
+        let usage_of = |object| {
+            let mut usage = quota::usage(resource, object, now_s());
+            devices::add_extended_resources(attributes, object, &mut usage);
+            usage
+        };
+        let usage = usage_of(new);
+        let growth = attributes.old.map_or_else(|| usage.clone(), |old| usage.above(&usage_of(old)));
         let (mut covered, mut scopes_covered) = (BTreeSet::new(), BTreeSet::new());
         let mut applying = Vec::new();
         for quota in quotas {
             let (value, scopes) = (quota.value(), quota::scopes(quota.value()));
             let fitting = scopes.iter().filter(|scope| quota::fits_scope(resource, scope, new));
             scopes_covered.extend(fitting.map(|scope| scope_name(scope).to_owned()));
-            let names: Vec<&str> = counted_names(resource, value).collect();
+            let names: Vec<&str> = counted_names(attributes, value);
             if names.is_empty() || !quota::is_in_scope(resource, &scopes, new) {
                 continue;
             }
@@ -202,28 +206,26 @@ fn go_scope(scope: &Value) -> String {
 }
 
 /// The resources of a quota that objects of this resource use, in order.
-fn counted_names<'a>(resource: &'a Resource, quota: &'a Value) -> impl Iterator<Item = &'a str> {
-    let names = status(quota).hard().keys();
-    names.filter(|name| quota::counts(resource, name)).collect::<BTreeSet<_>>().into_iter()
+fn counted_names<'a>(attributes: &Attributes<'_>, quota: &'a Value) -> Vec<&'a str> {
+    let counts = |name: &&str| quota::counts(attributes.resource, name) || devices::counts(attributes, name);
+    let mut names: Vec<&str> = status(quota).hard().keys().filter(counts).collect();
+    names.sort_unstable();
+    names
 }
 
 /// Whether this request can change the usage of its object.
 fn may_change_usage(attributes: &Attributes<'_>, new: &Value) -> bool {
     let (resource, updates) = (attributes.resource, attributes.operation == Operation::Update);
     let Some(old) = attributes.old.filter(|_| updates) else {
-        // Events are never counted; an Eviction or a Binding is not an object.
-        let is_new = attributes.operation == Operation::Create && attributes.subresource.is_empty();
-        return is_new && resource.plural != "events";
+        // Events are never counted; an Eviction, a Binding or a review is not an object.
+        let is_counted =
+            !resource.strategy.review && !matches!(attributes.resource_id(), BINDINGS | EVENTS | EVENTS_V1);
+        return is_counted && attributes.creates(attributes.resource_id());
     };
     match (attributes.resource_id(), attributes.subresource) {
         (PODS, "") => quota::is_terminating(new) != quota::is_terminating(old),
-        (PODS, "resize") | (SERVICES | PERSISTENT_VOLUME_CLAIMS | RESOURCE_CLAIMS, "") => true,
-        (PERSISTENT_VOLUME_CLAIMS, "status") => {
-            let (new, old) =
-                (PersistentVolumeClaim::of(new).status(), PersistentVolumeClaim::of(old).status());
-            new.allocated_resources().json() != old.allocated_resources().json()
-                || new.current_volume_attributes_class_name() != old.current_volume_attributes_class_name()
-                || new.modify_volume_status().json() != old.modify_volume_status().json()
+        (PODS, "resize") | (SERVICES | RESOURCE_CLAIMS, "") | (PERSISTENT_VOLUME_CLAIMS, "" | "status") => {
+            true
         }
         _ => false,
     }

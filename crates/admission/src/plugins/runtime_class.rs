@@ -2,14 +2,17 @@
 //!
 //! Texts are upstream's (`plugin/pkg/admission/runtimeclass`).
 
+use std::sync::Arc;
+
 use apimachinery::Value;
-use apimachinery::status::Status;
+use apimachinery::status::{Status, quote};
 use apimachinery::views::corev1::{Pod, PodMut, PodSpecMut};
 use apimachinery::views::nodev1::RuntimeClass;
 use apimachinery::views::{View, ViewMut};
+use storage::object::Object;
 use storage::resources::{PODS, RUNTIME_CLASSES};
 
-use super::tolerations::add_if_missing;
+use super::tolerations::coverage;
 use crate::Attributes;
 
 /// The pod contradicts its class.
@@ -29,47 +32,41 @@ pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Resul
     if !attributes.creates(PODS) {
         return Ok(());
     }
-    let class = class_of(attributes, pod).await?;
-    apply(RuntimeClass::of(&class), PodMut::of(pod).spec()).map_err(|conflict| attributes.forbidden(conflict))
+    let Some(class) = class_of(attributes, Pod::of(pod)).await? else { return Ok(()) };
+    apply(RuntimeClass::of(class.value()), PodMut::of(pod).spec())
+        .map_err(|conflict| attributes.forbidden(conflict))
 }
 
-/// After all mutations, the pod must have the overhead of its class and no other.
+/// Policies and webhooks may have changed the class or the overhead.
 pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<(), Status> {
     if !attributes.creates(PODS) {
         return Ok(());
     }
-    let (class, own) = (class_of(attributes, pod).await?, Pod::of(pod).spec().overhead());
-    match RuntimeClass::of(&class).overhead().option() {
-        None if !own.is_empty() => Err(attributes.forbidden(Conflict::UndefinedOverhead)),
-        Some(overhead) if !own.is_same(overhead.pod_fixed()) => {
-            Err(attributes.forbidden(Conflict::OtherOverhead))
-        }
-        _ => Ok(()),
+    let class = class_of(attributes, Pod::of(pod)).await?;
+    let own = Pod::of(pod).spec().overhead();
+    match class.as_ref().and_then(|class| RuntimeClass::of(class.value()).overhead().option()) {
+        Some(overhead) => attributes.require(own.is_same(overhead.pod_fixed()), Conflict::OtherOverhead),
+        None => attributes.require(own.is_empty(), Conflict::UndefinedOverhead),
     }
 }
 
-/// Null for a pod without a class.
-async fn class_of(attributes: &Attributes<'_>, pod: &Value) -> Result<Value, Status> {
-    match Pod::of(pod).spec().runtime_class_name() {
-        None => Ok(Value::Null),
+async fn class_of(attributes: &Attributes<'_>, pod: Pod<'_>) -> Result<Option<Arc<Object>>, Status> {
+    match pod.spec().runtime_class_name() {
+        None => Ok(None),
         Some("") => Err(Status::unforeseen("resource name may not be empty")),
-        Some(name) => match attributes.look_up(RUNTIME_CLASSES, name).await? {
-            Some(class) => Ok((**class.value()).clone()),
-            None => {
-                Err(attributes.forbidden(format_args!("pod rejected: RuntimeClass \"{name}\" not found")))
-            }
-        },
+        Some(name) => attributes.look_up(RUNTIME_CLASSES, name).await?.map(Some).ok_or_else(|| {
+            attributes.forbidden(format_args!("pod rejected: RuntimeClass {} not found", quote(name)))
+        }),
     }
 }
 
 fn apply(class: RuntimeClass<'_>, mut spec: PodSpecMut<'_>) -> Result<(), Conflict> {
-    let own = spec.view().overhead();
-    match class.overhead().pod_fixed().option() {
-        None => {}
-        Some(overhead) if !own.is_empty() && !own.is_same(overhead) => {
+    if let Some(overhead) = class.overhead().option() {
+        let own = spec.view().overhead();
+        if !own.is_empty() && !own.is_same(overhead.pod_fixed()) {
             return Err(Conflict::OtherOverhead);
         }
-        Some(overhead) => spec.overhead().set_json(overhead.json().clone()),
+        spec.overhead().set_json(overhead.pod_fixed().json().clone());
     }
     for (key, of_class) in class.scheduling().node_selector().iter() {
         if let Some(of_pod) = spec.view().node_selector().get(key).filter(|of_pod| *of_pod != of_class) {
@@ -78,8 +75,8 @@ fn apply(class: RuntimeClass<'_>, mut spec: PodSpecMut<'_>) -> Result<(), Confli
         }
         spec.node_selector().insert(key, of_class);
     }
-    for toleration in class.scheduling().tolerations() {
-        add_if_missing(&mut spec, toleration.json().clone());
+    if let Some(scheduling) = class.scheduling().option() {
+        coverage::merge(&mut spec, scheduling.tolerations().as_slice());
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use apimachinery::status::Status;
-use apimachinery::views::corev1::{Pod, PodMut, PodSpecMut, ServiceAccount};
+use apimachinery::views::corev1::{Pod, PodMut, PodSpec, PodSpecMut, ServiceAccount};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, names};
 use auth::pod_references::MIRROR;
@@ -35,8 +35,11 @@ const TOKEN_LIFETIME_S: i64 = 3_607;
 
 pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Result<(), Status> {
     let spec = Pod::of(pod).spec();
-    if !attributes.creates(PODS) || meta::of(pod).annotation(MIRROR).is_some() || !spec.is_set() {
+    if !attributes.creates(PODS) || !spec.is_set() {
         return Ok(());
+    }
+    if meta::of(pod).annotation(MIRROR).is_some() {
+        return check(attributes, pod).await;
     }
     let name =
         Some(spec.service_account_name()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT).to_owned();
@@ -54,7 +57,7 @@ pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Resul
     if inherits_pull_secrets {
         spec.image_pull_secrets().set_json(account.image_pull_secrets().json().clone());
     }
-    Ok(())
+    check_secrets(attributes, spec.view(), account)
 }
 
 /// Later plugins and webhooks may have changed the account or the secrets.
@@ -74,13 +77,23 @@ pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<()
         return Err(attributes.forbidden(why));
     }
     let account = account(attributes, name).await?;
-    let enforced = meta::of(account.value()).annotation(ENFORCE);
-    if !enforced.is_some_and(|enforced| matches!(enforced, "1" | "t" | "T" | "true" | "TRUE" | "True")) {
+    check_secrets(attributes, spec, ServiceAccount::of(account.value()))
+}
+
+fn check_secrets(
+    attributes: &Attributes<'_>,
+    spec: PodSpec<'_>,
+    account: ServiceAccount<'_>,
+) -> Result<(), Status> {
+    if !matches!(account.metadata().annotation(ENFORCE), Some("1" | "t" | "T" | "true" | "TRUE" | "True")) {
         return Ok(());
     }
-    match secrets::not_of_account(spec, ServiceAccount::of(account.value()), adds_ephemeral) {
-        Some(why) => Err(attributes.forbidden(why)),
+    let only_ephemeral = attributes.operation == Operation::Update;
+    match secrets::not_of_account(spec, account, only_ephemeral) {
         None => Ok(()),
+        // As upstream, this refusal has the code 500.
+        Some(why) if only_ephemeral => Err(Status::unforeseen(why)),
+        Some(why) => Err(attributes.forbidden(why)),
     }
 }
 

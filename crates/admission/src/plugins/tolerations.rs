@@ -3,12 +3,15 @@
 //! Plugins: DefaultTolerationSeconds, PodTolerationRestriction, ExtendedResourceToleration. Source: upstream
 //! plugin/pkg/admission/{defaulttolerationseconds,podtolerationrestriction,extendedresourcetoleration}.
 
+pub(super) mod coverage;
+
 use std::collections::BTreeSet;
 
+use apimachinery::schema::Schema;
 use apimachinery::status::Status;
-use apimachinery::views::corev1::{Pod, PodMut, PodSpecMut, Toleration};
+use apimachinery::views::corev1::{Pod, PodMut};
 use apimachinery::views::{View, ViewMut};
-use apimachinery::{Value, defaults, meta, quota};
+use apimachinery::{Value, defaults, json, meta, quota};
 use serde_json::json;
 use storage::resources::{NAMESPACES, PODS};
 
@@ -52,8 +55,7 @@ impl Restriction {
             added.push(json!({"key": MEMORY_PRESSURE, "operator": "Exists", "effect": "NoSchedule"}));
         }
         if !added.is_empty() {
-            let merged = merge(&[Pod::of(pod).spec().tolerations().as_slice(), &added].concat());
-            PodMut::of(pod).spec().tolerations().set_json(merged.into());
+            coverage::merge(&mut PodMut::of(pod).spec(), &added);
         }
         self.check(attributes, pod).await
     }
@@ -68,8 +70,7 @@ impl Restriction {
             Some(own) => (own, "namespace"),
             None => (&self.allowed, "cluster"),
         };
-        let is_allowed = |toleration: &Value| allowed.iter().any(|allowed| covers(allowed, toleration));
-        if allowed.is_empty() || tolerations.iter().all(is_allowed) {
+        if allowed.is_empty() || coverage::covers_all(allowed, tolerations) {
             return Ok(());
         }
         Err(Status::unforeseen(format!(
@@ -85,44 +86,22 @@ async fn of_namespace(attributes: &Attributes<'_>, annotation: &str) -> Result<O
     match text {
         None => Ok(None),
         Some("") => Ok(Some(Vec::new())),
-        Some(text) => {
-            serde_json::from_str(text).map(Some).map_err(|error| Status::unforeseen(error.to_string()))
-        }
+        Some(text) => parse(text).map(Some).map_err(Status::unforeseen),
     }
 }
 
-/// Removes tolerations that another one includes.
-fn merge(all: &[Value]) -> Vec<Value> {
-    let mut merged: Vec<Value> = Vec::new();
-    for (index, toleration) in all.iter().enumerate() {
-        let is_known = merged.iter().any(|known| covers(known, toleration));
-        let mut later = all[index + 1..].iter().filter(|later| *later != toleration);
-        if !is_known && !later.any(|later| covers(later, toleration)) {
-            merged.push(toleration.clone());
-        }
+/// The error has the text of Go's JSON decoder.
+fn parse(text: &str) -> Result<Vec<Value>, String> {
+    let mut tolerations = match json::decode(text.as_bytes()).map_err(|error| error.to_string())?.0 {
+        Value::Null => Vec::new(),
+        Value::Array(tolerations) => tolerations,
+        other => return Err(json::cannot_unmarshal(&other, "[]v1.Toleration")),
+    };
+    for toleration in &mut tolerations {
+        json::prune(Schema::builtin(), "core.v1.Toleration", toleration)
+            .map_err(|error| error.to_string())?;
     }
-    merged
-}
-
-/// Whether `wide` tolerates everything that `narrow` does.
-fn covers(wide: &Value, narrow: &Value) -> bool {
-    if wide == narrow {
-        return true;
-    }
-    let (wide, narrow) = (Toleration::of(wide), Toleration::of(narrow));
-    let exists = wide.operator() == "Exists";
-    if (narrow.key() != wide.key() && !(wide.key().is_empty() && exists))
-        || (narrow.effect() != wide.effect() && !wide.effect().is_empty())
-    {
-        return false;
-    }
-    if wide.effect() == "NoExecute"
-        && let Some(longest_s) = wide.toleration_seconds()
-        && narrow.toleration_seconds().is_none_or(|seconds| seconds > longest_s)
-    {
-        return false;
-    }
-    exists || (wide.operator() == narrow.operator() && wide.value() == narrow.value())
+    Ok(tolerations)
 }
 
 /// By default, a pod tolerates a node that is not ready or unreachable for a limited time.
@@ -154,42 +133,21 @@ pub(crate) fn tolerate_extended_resources(attributes: &Attributes<'_>, pod: &mut
     let containers = spec.containers().iter().chain(spec.init_containers());
     let names = containers.flat_map(|container| container.resources().requests().keys());
     let names: BTreeSet<String> = names.filter(|name| quota::is_extended(name)).map(str::to_owned).collect();
-    for name in names {
-        let toleration = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
-        add_if_missing(&mut PodMut::of(pod).spec(), toleration);
+    if names.is_empty() {
+        return;
     }
-}
-
-pub(super) fn add_if_missing(spec: &mut PodSpecMut<'_>, toleration: Value) {
-    if !spec.view().tolerations().as_slice().contains(&toleration) {
-        spec.tolerations().push(toleration);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_toleration_covers_narrower_ones() {
-        let all = json!({"operator": "Exists"});
-        let key = json!({"key": "a", "operator": "Exists"});
-        let effect =
-            json!({"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60});
-        let shorter = json!({"key": "a", "operator": "Equal", "value": "b", "effect": "NoExecute", "tolerationSeconds": 5});
-        let value = json!({"key": "a", "operator": "Equal", "value": "b"});
-        for (wide, narrow, expected) in [
-            (&all, &key, true),
-            (&key, &all, false),
-            (&key, &value, true),
-            (&value, &key, false),
-            (&effect, &shorter, true),
-            (&shorter, &effect, false),
-            (&effect, &key, false),
-            (&value, &value, true),
-        ] {
-            assert_eq!(covers(wide, narrow), expected, "{wide} {narrow}");
+    let (mut pod, mut missing) = (PodMut::of(pod), names.clone());
+    let mut spec = pod.spec();
+    for mut toleration in spec.tolerations().items() {
+        let own = toleration.view();
+        if names.contains(own.key())
+            && (own.operator(), own.value(), own.effect()) == ("Exists", "", "NoSchedule")
+        {
+            missing.remove(own.key());
+            toleration.toleration_seconds().remove();
         }
-        assert_eq!(merge(&[value.clone(), effect.clone(), key.clone(), key.clone()]), [key]);
+    }
+    for name in missing {
+        spec.tolerations().push(json!({"key": name, "operator": "Exists", "effect": "NoSchedule"}));
     }
 }

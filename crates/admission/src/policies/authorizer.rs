@@ -47,6 +47,7 @@ impl Authorizer for CachingAuthorizer {
             is_resource: question.path.is_empty(),
             namespace: &question.namespace,
             api_group: &question.group,
+            api_version: if question.path.is_empty() { "*" } else { "" },
             resource: &question.resource,
             subresource: &question.subresource,
             name: &question.name,

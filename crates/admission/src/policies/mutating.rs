@@ -72,6 +72,8 @@ enum MutationError {
 /// The changed object, and errors.
 struct Changed {
     object: Value,
+    /// Whether a mutation has succeeded, also without a change.
+    is_applied: bool,
     errors: Vec<MutationError>,
 }
 
@@ -82,18 +84,19 @@ struct Target {
 }
 
 impl Compiled {
-    /// `None` if the policy does not apply to the request.
+    /// `None` if the policy does not apply to the request. Unless it `is_due`, only its conditions are evaluated.
     fn mutate(
         &self,
         mut activation: Activation,
         params: Option<&Value>,
         target: &Target,
+        is_due: bool,
     ) -> Result<Option<Changed>, Status> {
         let Some(object) = activation.object.as_deref().cloned() else { return Ok(None) };
-        let mut changed = Changed { object, errors: Vec::new() };
+        let mut changed = Changed { object, is_applied: false, errors: Vec::new() };
         match self.conditions.hold(&self.variables, &activation, params) {
-            Ok(true) => {}
-            Ok(false) => return Ok(None),
+            Ok(true) if is_due => {}
+            Ok(_) => return Ok(None),
             Err(why) => {
                 changed.errors.push(why.into());
                 return Ok(Some(changed));
@@ -103,7 +106,7 @@ impl Compiled {
             match self.mutate_once(*kind, expression, &activation, params, target, &changed.object)? {
                 Ok(object) => {
                     activation.object = Some(Arc::new(object.clone()));
-                    changed.object = object;
+                    (changed.object, changed.is_applied) = (object, true);
                 }
                 Err(why) => changed.errors.push(why),
             }
@@ -203,8 +206,15 @@ impl Policies {
         if !invocations.is_empty() {
             let authorizer = CachingAuthorizer::new(&versioned);
             reinvocation.policies.begin(reinvocation.is_reinvocation, Some(value));
+            let mut is_applied = false;
             for invocation in invocations {
-                run(&versioned, &authorizer, invocation, value, reinvocation, &mut refusals).await?;
+                is_applied |=
+                    run(&versioned, &authorizer, invocation, value, reinvocation, &mut refusals).await?;
+            }
+            // As upstream, any mutation causes a second round, in which its own policy may run again.
+            if is_applied {
+                reinvocation.policies.object_changed();
+                reinvocation.changed = true;
             }
             reinvocation.policies.end(Some(value));
         }
@@ -254,6 +264,7 @@ async fn invocations(
     invocations
 }
 
+/// Returns whether a mutation was applied.
 async fn run(
     versioned: &VersionedAttributes<'_>,
     authorizer: &Arc<CachingAuthorizer>,
@@ -261,22 +272,20 @@ async fn run(
     value: &mut Value,
     reinvocation: &mut Reinvocation,
     refusals: &mut Vec<Refusal>,
-) -> Result<(), Status> {
+) -> Result<bool, Status> {
     let key = invocation.key();
-    if reinvocation.is_reinvocation && !reinvocation.policies.should_reinvoke(&key) {
-        return Ok(());
-    }
+    let is_due = !reinvocation.is_reinvocation || reinvocation.policies.should_reinvoke(&key);
     let activation = Activation::new(versioned, authorizer, &invocation.matched, Some(value)).await?;
     let before = activation.object.clone();
     let resource = invocation.matched.clone();
     let target = Target { type_name: versioned.type_name(&resource), resource };
     let ran = versioned.attributes.environment.pool.run(move || {
         let compiled = invocation.policy.compiled();
-        let changed = compiled.mutate(activation, invocation.params.as_deref(), &target);
+        let changed = compiled.mutate(activation, invocation.params.as_deref(), &target, is_due);
         (changed, compiled.reinvoke_if_needed, invocation)
     });
     let (changed, reinvoke_if_needed, invocation) = ran.await?;
-    let Some(changed) = changed? else { return Ok(()) };
+    let Some(changed) = changed? else { return Ok(false) };
     if invocation.policy.fails_closed {
         let (policy, binding) = (&invocation.policy.name, invocation.binding_name());
         let text =
@@ -286,12 +295,11 @@ async fn run(
     if before.as_deref() != Some(&changed.object) {
         versioned.write_back(changed.object, &invocation.matched, value).await?;
         reinvocation.policies.object_changed();
-        reinvocation.changed = true;
     }
     if reinvoke_if_needed {
         reinvocation.policies.remember(&key);
     }
-    Ok(())
+    Ok(changed.is_applied)
 }
 
 /// The response contains the first refusal as its message, and all of them as causes.

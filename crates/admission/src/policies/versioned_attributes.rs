@@ -147,7 +147,7 @@ impl<'a> VersionedAttributes<'a> {
                 Status::invalid(GroupKind::new("autoscaling", "Scale"), self.attributes.name, &errors)
             })?;
         }
-        keep_identity(&mut whole, value);
+        keep_identity(&mut whole, value, self.attributes.operation);
         *value = self.converted(whole, from, self.form).await?;
         managed_fields::fold(value);
         Ok(())
@@ -283,11 +283,9 @@ pub(crate) fn prune_and_default(
     Ok(unknown)
 }
 
-/// Restores the identity and the creation and deletion times, which only the server sets.
-fn keep_identity(changed: &mut Value, before: &Value) {
+/// Restores the identity and the creation and deletion times, which only the server sets. A new object may be renamed.
+fn keep_identity(changed: &mut Value, before: &Value, operation: Operation) {
     const FIELDS: &[&str] = &[
-        "name",
-        "generateName",
         "namespace",
         "uid",
         "resourceVersion",
@@ -298,7 +296,7 @@ fn keep_identity(changed: &mut Value, before: &Value) {
     ];
     let before = meta::of(before);
     let mut changed = meta::of_mut(changed);
-    for field in FIELDS {
+    for field in FIELDS.iter().chain((operation != Operation::Create).then_some(&"name")) {
         if changed.view().field(field) != before.field(field) {
             changed.set(field, before.field(field).cloned());
         }

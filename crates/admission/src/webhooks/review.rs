@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 const GROUP: &str = "admission.k8s.io";
+pub(super) const JSON_PATCH: &str = "JSONPatch";
 const KIND: &str = "AdmissionReview";
 
 pub(super) struct Request {
@@ -26,6 +27,7 @@ pub(super) struct Response {
     /// A Status, or null
     pub(super) result: Value,
     pub(super) patch: Option<Vec<u8>>,
+    pub(super) patch_type: String,
 }
 
 /// The response does not belong to the request, or contradicts itself.
@@ -45,8 +47,8 @@ pub(super) enum ResponseError {
     NoPatchType,
     #[error("webhook returned response.patchType but not response.patch")]
     NoPatch,
-    #[error("webhook returned invalid response.patchType of {}", quote(.0))]
-    PatchType(String),
+    #[error("webhook returned invalid response.patchType of \"\"")]
+    EmptyPatchType,
 }
 
 pub(super) fn first_known_version(versions: List<'_, &str>) -> Option<&'static str> {
@@ -91,8 +93,8 @@ impl Request {
                 (true, false, true) => return Err(ResponseError::NoPatch),
                 _ => {}
             }
-            if has_type && text("patchType") != "JSONPatch" {
-                return Err(ResponseError::PatchType(text("patchType").to_owned()));
+            if has_type && text("patchType").is_empty() {
+                return Err(ResponseError::EmptyPatchType);
             }
         }
         let annotations = response["auditAnnotations"].as_object().into_iter().flatten();
@@ -106,6 +108,7 @@ impl Request {
             // In JSON, upstream's name of the field is `status`.
             result: response["status"].clone(),
             patch: patch.filter(|_| may_patch),
+            patch_type: if self.version == "v1" { text("patchType") } else { JSON_PATCH }.to_owned(),
         })
     }
 
@@ -180,9 +183,9 @@ mod tests {
                 "validating webhook may not return response.patch",
             ),
             (
-                v1(json!({"uid": "1", "patch": patch, "patchType": "Merge"})),
+                v1(json!({"uid": "1", "patch": patch, "patchType": ""})),
                 true,
-                r#"webhook returned invalid response.patchType of "Merge""#,
+                r#"webhook returned invalid response.patchType of """#,
             ),
         ] {
             assert_eq!(

@@ -56,7 +56,14 @@ impl Document {
         let path = pointer("path")?;
         let done = match name {
             "add" => self.add(path, value.clone()),
-            "remove" => self.remove(path).map(drop),
+            "remove" => match self.parent(path) {
+                Some((Value::Object(fields), name)) if !fields.contains_key(&name) => {
+                    return Err(refusal(format!(
+                        "error in remove for path: '{path}': Unable to remove nonexistent key: {name}: missing value"
+                    )));
+                }
+                _ => self.remove(path).map(drop),
+            },
             "replace" => self.replace(path, value.clone()),
             "test" => match self.get(path).ok_or_else(|| missing(path))? == value {
                 true => Some(()),

@@ -215,7 +215,7 @@ fn json_patches_apply_whole_or_not_at_all() {
         ),
         (
             json!([{"op": "remove", "path": "/x"}]),
-            Err("remove operation does not apply: doc is missing path: \"/x\": missing value"),
+            Err("error in remove for path: '/x': Unable to remove nonexistent key: x: missing value"),
         ),
         (
             json!([{"op": "test", "path": "/x"}, {"op": "replace", "path": "/x", "value": 1}, {"op": "remove", "path": "/list/-1"}]),

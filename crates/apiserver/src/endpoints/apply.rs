@@ -70,7 +70,7 @@ pub(super) async fn apply(mut call: Call<'_>, part: Part) -> Result<Response<Bod
         options::object_version(meta::of(&new).resource_version())?;
         meta::of_mut(&mut new).remove("resourceVersion");
         call.authorize_create().await?;
-        match registry.create(&write, new).await {
+        match registry.create_at(&write, &call.name, new).await {
             Ok(object) => return render::object(&output, StatusCode::CREATED, &call.resource, &object),
             // Another client has created it a moment ago.
             Err(status) if status.code == 409 => {}

@@ -22,7 +22,7 @@ use apirequest::user::{read_user, user_info};
 use apirequest::{Body, User, negotiate, now_s};
 use auth::authn::Bearer;
 use auth::authz::rules::Rule;
-use auth::authz::{Attributes, Authorized, Decision};
+use auth::authz::{Attributes, Authorized, Decision, RuleList};
 use futures_util::future::BoxFuture;
 use http::{Method, Response, StatusCode};
 use registry::Write;
@@ -79,7 +79,10 @@ pub(crate) async fn dispatch(
             meta::of_mut(&mut review).set_creation_timestamp(&time::format_s(now_s()));
         }
         // The response does not repeat the question.
-        "SelfSubjectRulesReview" => SelfSubjectRulesReviewMut::of(&mut review).spec().set_json(json!({})),
+        "SelfSubjectRulesReview" => {
+            meta::of_mut(&mut review).fields().clear();
+            SelfSubjectRulesReviewMut::of(&mut review).spec().set_json(json!({}));
+        }
         _ => {}
     }
     review["status"] = status;
@@ -201,7 +204,7 @@ fn rules(server: &ApiServer, caller: &User, review: &Value) -> Result<Value, Sta
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
     }
-    let (rules, errors) = server.authorizer().rules_for(caller, namespace);
+    let RuleList { rules, errors, is_incomplete } = server.authorizer().rules_for(caller, namespace);
     let list = |about_paths: bool| -> Vec<Value> {
         rules
             .iter()
@@ -212,7 +215,7 @@ fn rules(server: &ApiServer, caller: &User, review: &Value) -> Result<Value, Sta
     let mut status = json!({
         "resourceRules": list(false),
         "nonResourceRules": list(true),
-        "incomplete": !errors.is_empty(),
+        "incomplete": is_incomplete,
     });
     if !errors.is_empty() {
         SubjectRulesReviewStatusMut::of(&mut status).evaluation_error().set(apiconfig::aggregate(&errors));

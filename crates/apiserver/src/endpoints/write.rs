@@ -67,7 +67,7 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
         Updated::Missing => {
             let value = registry.creatable(&write, &call.name, part, value)?;
             call.authorize_create().await?;
-            let created = call.server.registry().create(&write, value).await?;
+            let created = call.server.registry().create_at(&write, &call.name, value).await?;
             (StatusCode::CREATED, created)
         }
     };

@@ -110,7 +110,7 @@ async fn status_has_managers_of_its_own_and_defaults_belong_to_nobody() {
     assert_eq!(apply(&server, &path, "two", &two).await.code, 200);
     server.patch("merge", &format!("{path}/scale?fieldManager=hpa"), &json!({"spec": {"replicas": 4}})).await;
     let now = server.get(&path).await.json();
-    assert_eq!(managers(&now), ["one Apply", "controller Update status", "hpa Update scale"]);
+    assert_eq!(managers(&now), ["one Apply", "hpa Update scale", "controller Update status"]);
 }
 
 #[tokio::test]

@@ -201,7 +201,7 @@ async fn each_plugin_changes_or_refuses_what_it_is_about() {
     let caller = root();
     let answers = join_all(many.iter().map(|event| member.post(&caller, EVENTS, event))).await;
     let refused = answers.iter().find(|answer| answer.code == 429).unwrap();
-    assert_eq!(refused.message(), "limit reached on type User for key root");
+    assert_eq!(refused.message(), "Too many requests: limit reached on type User for key root");
     // A user who may write config maps must not be able to prevent the deletion of a node.
     member.role("maps", "", "configmaps", &["create", "update", "patch", "get"]).await;
     assert_eq!(member.bind(&root(), "maps", "jiang").await.code, 201);

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use indexmap::IndexMap;
 
-use super::rules::{ALL, Rule, has};
+use super::rules::{ALL, Rule, has, path_matches};
 
 /// What a combination of classes costs before its first comparison.
 const COMBINATION_STEPS: usize = 16;
@@ -48,7 +48,7 @@ impl Search<'_> {
         let at = |list: &[String], position: usize| list.get(position).cloned().into_iter().collect();
         let verbs = self.classes(&wanted.verbs, |own, verb| has(&own.verbs, verb))?;
         let paths = self.classes(&wanted.non_resource_urls, |own, path| {
-            own.non_resource_urls.iter().any(|own| path_covers(own, path))
+            own.non_resource_urls.iter().any(|own| path_matches(own, path))
         })?;
         self.combine(&[&verbs, &paths], |chosen| Rule {
             verbs: at(&wanted.verbs, chosen[0]),
@@ -135,10 +135,6 @@ fn combinations(counts: &[usize], mut visit: impl FnMut(&[usize]) -> ControlFlow
         chosen[last] += 1;
         chosen[last + 1..].fill(0);
     }
-}
-
-fn path_covers(own: &str, wanted: &str) -> bool {
-    own == wanted || own.strip_suffix('*').is_some_and(|prefix| wanted.starts_with(prefix))
 }
 
 fn resource_covers(own: &str, wanted: &str) -> bool {

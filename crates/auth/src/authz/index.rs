@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use apiconfig::aggregate;
 use apimachinery::selector::LabelSelector;
 use apimachinery::status::quote;
 use apimachinery::views::{View, rbacv1};
@@ -29,13 +30,28 @@ pub struct Index {
     state: RwLock<State>,
 }
 
+/// A binding names a role that does not exist.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[error("{}.{GROUP} {} not found", .kind.to_lowercase(), quote(.name))]
+pub struct MissingRole {
+    kind: String,
+    pub name: String,
+}
+
+impl MissingRole {
+    fn of(binding: &Binding) -> MissingRole {
+        MissingRole { kind: binding.role_kind.clone(), name: binding.role_name.clone() }
+    }
+}
+
 #[derive(Default)]
 struct State {
     cluster_roles: BTreeMap<String, ClusterRole>,
     /// Namespace, name.
     roles: BTreeMap<(String, String), Arc<[Rule]>>,
     bindings: BTreeMap<BindingKey, Binding>,
-    by_subject: HashMap<Subject, BTreeSet<BindingKey>>,
+    /// With the subject's first position in each binding.
+    by_subject: HashMap<Subject, BTreeMap<BindingKey, usize>>,
     /// A ClusterRole has changed since the rules of aggregating roles were computed.
     is_stale: bool,
 }
@@ -111,11 +127,11 @@ impl Index {
 
     pub fn decide(&self, attributes: &Attributes<'_>) -> Decision {
         let state = self.state.read();
-        let mut errors = Vec::new();
+        let mut missing = BTreeSet::new();
         let mut allowed = None;
         state.visit(attributes.user, attributes.namespace, |key, binding, subject, rules| {
             let Some(rules) = rules else {
-                errors.push(role_not_found(binding));
+                missing.insert(MissingRole::of(binding));
                 return true;
             };
             if rules.iter().any(|rule| rule.allows(attributes)) {
@@ -125,22 +141,22 @@ impl Index {
         });
         match allowed {
             Some(reason) => Decision::Allow(reason),
-            None => Decision::NoOpinion(aggregate(&errors)),
+            None if missing.is_empty() => Decision::NoOpinion(String::new()),
+            None => Decision::NoOpinion(format!("RBAC: {}", aggregate(&Vec::from_iter(missing)))),
         }
     }
 
-    /// All rules of `user` in `namespace` ("": only cluster-wide ones), and errors.
-    pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, Vec<String>) {
-        let mut all = Vec::new();
-        let mut errors = Vec::new();
+    /// All rules of `user` in `namespace` ("": only cluster-wide ones), and the bound roles that do not exist.
+    pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, BTreeSet<MissingRole>) {
+        let (mut all, mut missing) = (Vec::new(), BTreeSet::new());
         self.state.read().visit(user, namespace, |_, binding, _, rules| {
             match rules {
                 Some(rules) => all.extend(rules.iter().cloned()),
-                None => errors.push(role_not_found(binding)),
+                None => drop(missing.insert(MissingRole::of(binding))),
             }
             true
         });
-        (all, errors)
+        (all, missing)
     }
 
     /// The rules of a role; `None` if it does not exist.
@@ -174,20 +190,19 @@ impl State {
         namespace: &str,
         mut f: impl FnMut(&BindingKey, &Binding, &Subject, Option<&[Rule]>) -> bool,
     ) {
-        let mut found: BTreeMap<&BindingKey, Subject> = BTreeMap::new();
-        for subject in subjects_of(user) {
-            let Some(keys) = self.by_subject.get(&subject) else { continue };
-            for key in keys {
-                let applies = key.0.is_empty() || (!namespace.is_empty() && key.0 == namespace);
-                if applies {
-                    found.entry(key).or_insert_with(|| subject.clone());
-                }
+        let mut found: BTreeMap<&BindingKey, usize> = BTreeMap::new();
+        for (key, position) in
+            subjects_of(user).iter().filter_map(|subject| self.by_subject.get(subject)).flatten()
+        {
+            if key.0.is_empty() || key.0 == namespace {
+                let first = found.entry(key).or_insert(*position);
+                *first = (*first).min(*position);
             }
         }
-        for (key, subject) in found {
+        for (key, position) in found {
             let Some(binding) = self.bindings.get(key) else { continue };
             let rules = self.role_rules(&binding.role_kind, &binding.role_name, &key.0);
-            if !f(key, binding, &subject, rules.as_deref()) {
+            if !f(key, binding, &binding.subjects[position], rules.as_deref()) {
                 return;
             }
         }
@@ -274,8 +289,8 @@ impl State {
             }
         }
         if let Some(binding) = binding {
-            for subject in &binding.subjects {
-                self.by_subject.entry(subject.clone()).or_default().insert(key.clone());
+            for (position, subject) in binding.subjects.iter().enumerate() {
+                self.by_subject.entry(subject.clone()).or_default().entry(key.clone()).or_insert(position);
             }
             self.bindings.insert(key, binding);
         }
@@ -340,24 +355,4 @@ fn reason((namespace, name): &BindingKey, binding: &Binding, subject: &Subject) 
         quote(&binding.role_name),
         subject.describe()
     )
-}
-
-fn role_not_found(binding: &Binding) -> String {
-    let plural = if binding.role_kind == "ClusterRole" { "clusterrole" } else { "role" };
-    format!("{plural}.{GROUP} {} not found", quote(&binding.role_name))
-}
-
-/// Go's format of several errors: duplicates once, several in brackets.
-fn aggregate(errors: &[String]) -> String {
-    let mut seen: Vec<&str> = Vec::new();
-    for error in errors {
-        if !seen.contains(&error.as_str()) {
-            seen.push(error);
-        }
-    }
-    match seen.as_slice() {
-        [] => String::new(),
-        [one] => format!("RBAC: {one}"),
-        many => format!("RBAC: [{}]", many.join(", ")),
-    }
 }

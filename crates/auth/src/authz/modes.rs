@@ -15,7 +15,7 @@ use super::configuration::{self, Entry, FileError};
 use super::node::{self, Graph, Nodes};
 use super::rules::Rule;
 use super::webhook::Webhook;
-use super::{Attributes, Decision, Index};
+use super::{Attributes, Decision, Index, RuleList};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ModeError {
@@ -111,19 +111,22 @@ impl Mode {
         matches!(self, Mode::Node(_) | Mode::Rbac(_))
     }
 
-    /// A user's permissions in a namespace, and errors.
-    pub(super) fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, Vec<String>) {
+    /// Adds a user's permissions in a namespace.
+    pub(super) fn list_rules(&self, user: &User, namespace: &str, list: &mut RuleList) {
+        let mut cannot_list = |mode: &str| {
+            list.errors.push(format!("{mode} authorizer does not support user rule resolution"));
+            list.is_incomplete = true;
+        };
         match self {
-            Mode::AlwaysAllow => (Rule::everything().to_vec(), Vec::new()),
-            Mode::AlwaysDeny => (Vec::new(), Vec::new()),
-            Mode::Abac(policies) => (policies.get().rules_for(user, namespace), Vec::new()),
-            Mode::Node(_) if node::node_of(user).is_some() => {
-                (Vec::new(), vec!["node authorizer does not support user rule resolution".to_owned()])
-            }
-            Mode::Node(_) => (Vec::new(), Vec::new()),
-            Mode::Rbac(index) => index.rules_for(user, namespace),
-            Mode::Webhook(_) => {
-                (Vec::new(), vec!["webhook authorizer does not support user rule resolution".to_owned()])
+            Mode::Node(_) if node::node_of(user).is_some() => cannot_list("node"),
+            Mode::Webhook(_) => cannot_list("webhook"),
+            Mode::Node(_) | Mode::AlwaysDeny => {}
+            Mode::AlwaysAllow => list.rules.extend(Rule::everything()),
+            Mode::Abac(policies) => list.rules.extend(policies.get().rules_for(user, namespace)),
+            Mode::Rbac(index) => {
+                let (rules, missing) = index.rules_for(user, namespace);
+                list.rules.extend(rules);
+                list.errors.extend(missing.iter().map(ToString::to_string));
             }
         }
     }

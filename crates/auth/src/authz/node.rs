@@ -121,7 +121,7 @@ impl Nodes {
     /// Tokens for the accounts of its pods, and the accounts themselves for image credential providers.
     fn service_account(&self, node: &str, attributes: &Attributes<'_>) -> Decision {
         if attributes.verb == "get" && attributes.subresource.is_empty() {
-            return self.related(node, Kind::ServiceAccount, attributes);
+            return self.read(node, Kind::ServiceAccount, attributes);
         }
         if attributes.verb != "create" || attributes.name.is_empty() {
             return refuse("can only create tokens for individual service accounts");

@@ -92,10 +92,8 @@ pub(super) fn has(own: &[String], wanted: &str) -> bool {
     own.iter().any(|text| text == ALL || text == wanted)
 }
 
-fn path_matches(pattern: &str, path: &str) -> bool {
-    pattern == ALL
-        || pattern == path
-        || pattern.strip_suffix('*').is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
+pub(super) fn path_matches(pattern: &str, path: &str) -> bool {
+    pattern == path || pattern.ends_with('*') && path.starts_with(pattern.trim_end_matches('*'))
 }
 
 /// `*`, `pods`, `pods/log` or `*/scale` against a resource and its subresource.

@@ -29,7 +29,7 @@ enum Denial {
     )]
     Kind { user: String, kind: String, api_version: String },
     #[error("user {user} does not have \"{verb}\" permission on the object referenced by paramRef")]
-    Reference { user: String, verb: &'static str },
+    Reference { user: String, verb: String },
     #[error(
         "unable to {failed_step} to determine minimum required permissions and user {user} does not have \"{verb}\" permission for all groups, versions and resources"
     )]
@@ -50,10 +50,10 @@ pub(super) async fn check(
             ("paramKind", check_kind(environment, write, object, old).await)
         }
         MUTATING_POLICY_BINDINGS => {
-            ("paramRef", check_reference(environment, write, MUTATING_POLICIES, object, old).await)
+            ("paramRef", check_reference(environment, write, MUTATING_POLICIES, object).await)
         }
         VALIDATING_POLICY_BINDINGS => {
-            ("paramRef", check_reference(environment, write, VALIDATING_POLICIES, object, old).await)
+            ("paramRef", check_reference(environment, write, VALIDATING_POLICIES, object).await)
         }
         _ => return Ok(()),
     };
@@ -85,20 +85,16 @@ async fn check_kind(
     Err(Denial::Kind { user: describe(write.caller), kind, api_version })
 }
 
+/// Also for an update that keeps the reference.
 async fn check_reference(
     environment: &Environment,
     write: &Write<'_>,
     policies: ResourceId<'static>,
     binding: &Value,
-    old: Option<&Value>,
 ) -> Result<(), Denial> {
     let spec = ValidatingAdmissionPolicyBinding::of(binding).spec();
     let (policy_name, reference) = (spec.policy_name(), spec.param_ref());
-    let is_unchanged = old.is_some_and(|old| {
-        let old = ValidatingAdmissionPolicyBinding::of(old).spec();
-        old.policy_name() == policy_name && old.param_ref().json() == reference.json()
-    });
-    if !reference.is_set() || is_unchanged {
+    if !reference.is_set() {
         return Ok(());
     }
     let policy =
@@ -115,7 +111,11 @@ async fn check_reference(
         Some(_) if kind.is_set() && target.resource == "*" => {
             format!("resolve paramKind &{{{} {}}}", kind.api_version(), kind.kind())
         }
-        Some(_) => return Err(Denial::Reference { user, verb }),
+        // Upstream's text for mutating policies has the two the other way round.
+        Some(_) if policies == MUTATING_POLICIES => {
+            return Err(Denial::Reference { user: verb.into(), verb: user });
+        }
+        Some(_) => return Err(Denial::Reference { user, verb: verb.into() }),
     };
     Err(Denial::UnknownKind { failed_step, user, verb })
 }

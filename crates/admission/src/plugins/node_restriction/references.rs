@@ -1,20 +1,22 @@
-//! References of a pod: other API objects, and audiences of tokens.
+//! References of a pod to other API objects.
 //!
-//! Source: upstream `pkg/api/pod/util.go` `HasAPIObjectReference`, noderestriction `podReferencesAudience`.
+//! Source: upstream `pkg/api/pod/util.go` `HasAPIObjectReference`.
 
 use apimachinery::views::View;
-use apimachinery::views::corev1::{
-    PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, Volume, VolumeProjection,
-};
-use apimachinery::views::storagev1::CSIDriver;
-use auth::pod_references::{claim_name, config_map_names, secret_names};
-use storage::item;
-use storage::resources::{CSI_DRIVERS, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use apimachinery::views::corev1::{PodSpec, Volume, VolumeProjection};
+use auth::pod_references::{config_map_names, secret_names};
 
-use crate::Attributes;
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reference<'a> {
+    To(&'static str),
+    /// A projection that this version does not know may refer to anything.
+    UnknownSource {
+        volume: &'a str,
+    },
+}
 
 /// The first kind of object that the pod refers to.
-pub(super) fn first(spec: PodSpec<'_>) -> Option<&'static str> {
+pub(super) fn first(spec: PodSpec<'_>) -> Option<Reference<'_>> {
     first_present([
         (!spec.service_account_name().is_empty(), "serviceaccounts"),
         (secret_names(spec).next().is_some(), "secrets"),
@@ -24,7 +26,7 @@ pub(super) fn first(spec: PodSpec<'_>) -> Option<&'static str> {
     .or_else(|| spec.volumes().iter().find_map(of_volume))
 }
 
-fn of_volume(volume: Volume<'_>) -> Option<&'static str> {
+fn of_volume(volume: Volume<'_>) -> Option<Reference<'_>> {
     first_present([
         (volume.config_map().is_set(), "configmaps (via configmap volumes)"),
         (volume.secret().is_set(), "secrets (via secret volumes)"),
@@ -34,10 +36,10 @@ fn of_volume(volume: Volume<'_>) -> Option<&'static str> {
         (volume.ephemeral().is_set(), "persistentvolumeclaims (via ephemeral volumes)"),
         (volume.azure_file().is_set(), "secrets (via azureFile volumes)"),
     ])
-    .or_else(|| volume.projected().sources().iter().find_map(of_projection))
+    .or_else(|| volume.projected().sources().iter().find_map(|source| of_projection(volume.name(), source)))
 }
 
-fn of_projection(source: VolumeProjection<'_>) -> Option<&'static str> {
+fn of_projection<'a>(volume: &'a str, source: VolumeProjection<'_>) -> Option<Reference<'a>> {
     first_present([
         (source.config_map().is_set(), "configmaps (via projected volumes)"),
         (source.secret().is_set(), "secrets (via projected volumes)"),
@@ -45,35 +47,11 @@ fn of_projection(source: VolumeProjection<'_>) -> Option<&'static str> {
         (source.cluster_trust_bundle().is_set(), "clustertrustbundles"),
         (source.pod_certificate().is_set(), "podcertificates"),
     ])
+    .or_else(|| (!source.downward_api().is_set()).then_some(Reference::UnknownSource { volume }))
 }
 
-fn first_present<const N: usize>(rows: [(bool, &'static str); N]) -> Option<&'static str> {
-    rows.into_iter().find_map(|(is_present, what)| is_present.then_some(what))
-}
-
-/// Whether a volume of the pod needs a token for the audience, directly or through its CSI driver.
-pub(super) fn needs_audience(attributes: &Attributes<'_>, pod: Pod<'_>, audience: &str) -> bool {
-    pod.spec().volumes().iter().any(|volume| {
-        let sources = volume.projected().sources().iter();
-        let mut tokens = sources.filter_map(|source| source.service_account_token().option());
-        let driver = || attributes.cached(CSI_DRIVERS, &driver_name(attributes, pod, volume)?);
-        tokens.any(|token| token.audience() == audience)
-            || driver().is_some_and(|driver| {
-                let requests = CSIDriver::of(driver.value()).spec().token_requests();
-                requests.iter().any(|request| request.audience() == audience)
-            })
-    })
-}
-
-fn driver_name(attributes: &Attributes<'_>, pod: Pod<'_>, volume: Volume<'_>) -> Option<String> {
-    if let Some(csi) = volume.csi().option() {
-        return Some(csi.driver().to_owned());
-    }
-    let claim = item(pod.metadata().namespace(), &claim_name(pod, volume)?);
-    let claim = attributes.cached(PERSISTENT_VOLUME_CLAIMS, &claim)?;
-    let volume = attributes
-        .cached(PERSISTENT_VOLUMES, PersistentVolumeClaim::of(claim.value()).spec().volume_name())?;
-    Some(PersistentVolume::of(volume.value()).spec().csi().option()?.driver().to_owned())
+fn first_present<'a, const N: usize>(rows: [(bool, &'static str); N]) -> Option<Reference<'a>> {
+    rows.into_iter().find_map(|(is_present, what)| is_present.then_some(Reference::To(what)))
 }
 
 #[cfg(test)]
@@ -104,7 +82,7 @@ mod tests {
                 Some("serviceaccounts (via projected volumes)"),
             ),
         ] {
-            assert_eq!(first(PodSpec::of(&spec)), expected, "{spec}");
+            assert_eq!(first(PodSpec::of(&spec)), expected.map(Reference::To), "{spec}");
         }
     }
 }

@@ -28,14 +28,14 @@ struct Row {
     /// A check of the level baseline that this one includes.
     replaces: &'static str,
     /// The check as of each version in which it changed.
-    versions: &'static [(u32, Check)],
+    versions: &'static [(u64, Check)],
 }
 
-const fn baseline(name: &'static str, versions: &'static [(u32, Check)]) -> Row {
+const fn baseline(name: &'static str, versions: &'static [(u64, Check)]) -> Row {
     Row { name, level: Level::Baseline, replaces: "", versions }
 }
 
-const fn restricted(name: &'static str, replaces: &'static str, versions: &'static [(u32, Check)]) -> Row {
+const fn restricted(name: &'static str, replaces: &'static str, versions: &'static [(u64, Check)]) -> Row {
     Row { name, level: Level::Restricted, replaces, versions }
 }
 

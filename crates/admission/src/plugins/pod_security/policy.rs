@@ -17,9 +17,9 @@ pub(super) enum Level {
 
 /// A minor version of Kubernetes; `LATEST` is later than any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version(pub(super) u32);
+pub(super) struct Version(pub(super) u64);
 
-pub(super) const LATEST: Version = Version(u32::MAX);
+pub(super) const LATEST: Version = Version(u64::MAX);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Standard {
@@ -49,7 +49,7 @@ impl Level {
 impl Version {
     pub(super) fn parse(text: &str) -> Result<Version, &'static str> {
         let minor = text.strip_prefix("v1.").filter(|minor| *minor == "0" || !minor.starts_with(['0', '+']));
-        match minor.and_then(|minor| minor.parse().ok()) {
+        match minor.and_then(|minor| minor.parse().ok()).filter(|minor| i64::try_from(*minor).is_ok()) {
             Some(minor) => Ok(Version(minor)),
             None if text == "latest" => Ok(LATEST),
             None => Err("must be \"latest\" or \"v1.x\""),

@@ -2,19 +2,17 @@
 //!
 //! Texts are upstream's (`plugin/pkg/admission/serviceaccount`).
 
+use std::collections::HashSet;
+
 use apimachinery::views::View;
 use apimachinery::views::corev1::{Container, PodSpec, ServiceAccount};
-use auth::pod_references::{ephemeral_containers, projections};
+use auth::pod_references::{ephemeral_containers, projections, secret_names};
 
 pub(super) fn forbidden_in_mirror(spec: PodSpec<'_>) -> Option<&'static str> {
     if !spec.service_account_name().is_empty() {
         return Some("a mirror pod may not reference service accounts");
     }
-    let uses_secrets = !spec.image_pull_secrets().is_empty()
-        || spec.volumes().iter().any(|volume| volume.secret().is_set())
-        || projections(spec).any(|source| source.secret().is_set())
-        || spec.init_containers().iter().chain(spec.containers()).flat_map(of_environment).next().is_some();
-    if uses_secrets {
+    if secret_names(spec).next().is_some() {
         return Some("a mirror pod may not reference secrets");
     }
     let projects = projections(spec).any(|source| source.service_account_token().is_set());
@@ -23,11 +21,12 @@ pub(super) fn forbidden_in_mirror(spec: PodSpec<'_>) -> Option<&'static str> {
 
 /// Secrets in a container's environment: the variable, if it is a single one, and the secret's name.
 fn of_environment(container: Container<'_>) -> impl Iterator<Item = (Option<&str>, &str)> {
-    let variables = container.env().iter();
-    let single =
-        variables.map(|variable| (Some(variable.name()), variable.value_from().secret_key_ref().name()));
-    let all = container.env_from().iter().map(|source| (None, source.secret_ref().name()));
-    single.chain(all).filter(|(_, secret)| !secret.is_empty())
+    let single = container.env().iter().filter_map(|variable| {
+        Some((Some(variable.name()), variable.value_from().secret_key_ref().option()?.name()))
+    });
+    let all =
+        container.env_from().iter().filter_map(|source| Some((None, source.secret_ref().option()?.name())));
+    single.chain(all)
 }
 
 /// Why the first secret that the account does not list is refused.
@@ -40,7 +39,8 @@ pub(super) fn not_of_account(
         "is not allowed because service account {} does not reference that",
         account.metadata().name()
     );
-    let is_foreign = |secret: &str| account.secrets().iter().all(|own| own.name() != secret);
+    let own: HashSet<&str> = account.secrets().iter().map(|secret| secret.name()).collect();
+    let is_foreign = |secret: &str| !own.contains(secret);
     let in_container = |what: &str, container: Container<'_>| {
         let (variable, secret) = of_environment(container).find(|(_, secret)| is_foreign(secret))?;
         let how = variable.map_or_else(|| "envFrom".to_owned(), |variable| format!("envVar {variable}"));
@@ -54,17 +54,18 @@ pub(super) fn not_of_account(
             .iter()
             .find_map(|container| in_container("ephemeral container", container));
     }
-    let mut of_volumes = spec.volumes().iter().map(|volume| volume.secret().secret_name());
-    if let Some(secret) = of_volumes.find(|secret| !secret.is_empty() && is_foreign(secret)) {
+    let mut of_volumes =
+        spec.volumes().iter().filter_map(|volume| Some(volume.secret().option()?.secret_name()));
+    if let Some(secret) = of_volumes.find(|secret| is_foreign(secret)) {
         return Some(format!("volume with secret.secretName=\"{secret}\" {not_allowed} secret"));
     }
     let init_containers = spec.init_containers().iter().map(|container| ("init container", container));
     let mut containers =
         init_containers.chain(spec.containers().iter().map(|container| ("container", container)));
     containers.find_map(|(what, container)| in_container(what, container)).or_else(|| {
-        let is_own = |secret: &str| account.image_pull_secrets().iter().any(|own| own.name() == secret);
+        let own: HashSet<&str> = account.image_pull_secrets().iter().map(|secret| secret.name()).collect();
         let mut secrets = spec.image_pull_secrets().iter().map(|secret| secret.name()).enumerate();
-        let (index, secret) = secrets.find(|(_, secret)| secret.is_empty() || !is_own(secret))?;
+        let (index, secret) = secrets.find(|(_, secret)| !own.contains(secret))?;
         Some(format!("imagePullSecrets[{index}].name=\"{secret}\" {not_allowed} imagePullSecret"))
     })
 }

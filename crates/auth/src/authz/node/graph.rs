@@ -105,7 +105,7 @@ impl Graph {
             state.volumes.get(volume).is_some_and(|(claim, _)| state.is_used(node, Kind::Claim, claim))
         };
         match kind {
-            Kind::Volume => claimed(name),
+            Kind::Volume => claimed(&item),
             Kind::Secret => {
                 state.is_used(node, kind, &item)
                     || state

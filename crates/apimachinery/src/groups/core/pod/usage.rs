@@ -8,6 +8,8 @@ use crate::views::View;
 use crate::views::corev1::{Affinity, Pod, ScopedResourceSelectorRequirement};
 use crate::{amounts, time};
 
+pub(crate) const OF_DEVICE_CLASS: &str = "deviceclass.resource.kubernetes.io/";
+
 pub(super) fn add(pod: Pod<'_>, now_s: i64, used: &mut Amounts) {
     if !holds_resources(pod, now_s) {
         return;
@@ -18,7 +20,7 @@ pub(super) fn add(pod: Pod<'_>, now_s: i64, used: &mut Amounts) {
         match name {
             "cpu" | "memory" | "ephemeral-storage" => used.set(name, amount),
             _ if name.starts_with("hugepages-") => used.set(name, amount),
-            _ if is_extended(name) => {}
+            _ if is_extended(name) || name.starts_with(OF_DEVICE_CLASS) => {}
             _ => continue,
         }
         used.set(format!("requests.{name}"), amount);
