@@ -15,10 +15,15 @@ from compare.servers import programs
 OF_FIELDS = r"field\.(Invalid|Required|Forbidden|NotSupported|Duplicate|TooLong\w*|TooMany|NotFound|TypeInvalid)\("
 OF_REQUESTS = r"errors\.New(BadRequest|Forbidden|Conflict|TooManyRequests|MethodNotSupported)\(|NewForbidden\("
 WARNINGS = r"[wW]arnings = append\(\w+, (fmt\.Sprintf|[\"`])|AddWarning\("
+# Plugins also return plain errors.
+OF_PLUGINS = (
+    r"return authorizer\.DecisionNoOpinion|NewTooManyRequestsError\(|"
+    r"fmt\.Errorf\(.*(usage per|ratio per|not allowed|conflict with|insufficient|audience|resize is|enough)"
+)
 PARTS = {
     "validation": (r"/validation/|/apiserver/schema/", f"{OF_FIELDS}|{WARNINGS}"),
     "strategies": (r"/pkg/registry/|/pkg/api/", f"{OF_FIELDS}|{OF_REQUESTS}|{WARNINGS}"),
-    "admission": (r"/plugin/", f"{OF_FIELDS}|{OF_REQUESTS}|{WARNINGS}|return authorizer\\.DecisionNoOpinion"),
+    "admission": (r"/plugin/", f"{OF_FIELDS}|{OF_REQUESTS}|{WARNINGS}|{OF_PLUGINS}"),
 }
 
 

@@ -16,6 +16,8 @@ from compare.servers import ADMIN, JSON, Answer, Request, Server
 from compare.values import Json, changes, edited, merged
 
 NAMESPACE = "compare"
+# In a body for `start_from`: the UID that each server has given to the object that was read last.
+UID_OF_BASE = "<uid of base>"
 
 
 def prefix(api_version: str) -> str:
@@ -90,6 +92,11 @@ class Session:
         request = self.request(method, url, body)
         return self.note(name, request, self.recording.server.wait(request, holds), {"wait": True})
 
+    def until_write(self, name: str, method: str, url: str, holds: Callable[[Answer], bool]) -> Answer:
+        """Like `until`, with the base as the body."""
+        request = self.request(method, url, self.recording.base)
+        return self.note(name, request, self.recording.server.wait(request, holds), {"wait": True, "edits": []})
+
     def create(self, body: Json) -> str:
         """Stores an object, and gives its URL."""
         answer = self.send(f"create {body['kind']} {body['metadata']['name']}", "POST", self.collection(body), body)
@@ -116,7 +123,10 @@ class Session:
             self.write(name, method, dry(url), edited(self.recording.base, edit))
 
     def start_from(self, body: Json) -> None:
-        self.recording.base = body
+        text = json.dumps(body)
+        if UID_OF_BASE in text:
+            text = text.replace(UID_OF_BASE, self.recording.base["metadata"]["uid"])
+        self.recording.base = json.loads(text)
         self.recording.steps.append({"base": body})
 
     def read(self, url: str, overlay: Json = None, settle: bool = False) -> Json:

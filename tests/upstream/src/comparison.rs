@@ -24,7 +24,8 @@ pub(crate) enum Class {
 }
 
 /// These lists have no fixed order upstream: it is that of a Go map, or depends on the second of each write.
-const UNORDERED: &[&str] = &[".details.causes", ".metadata.managedFields"];
+const UNORDERED: &[&str] =
+    &[".details.causes", ".metadata.managedFields", ".status.resourceRules", ".status.nonResourceRules"];
 
 pub(crate) struct Comparer {
     placeholders: BTreeMap<String, String>,

@@ -44,7 +44,7 @@ async fn replay(path: &Path, patience: Duration) -> Result<Outcome> {
                 session =
                     Some(Session { server, comparer, patience, base: Value::Null, reference: Value::Null });
             }
-            Step::Base { base } => session.as_mut().context("no server")?.base = base,
+            Step::Base { base } => session.as_mut().context("no server")?.start_from(&base)?,
             Step::Case(case) => outcome.add(&case, session.as_mut().context("no server")?.run(&case).await?),
         }
     }
@@ -60,6 +60,12 @@ struct Session {
 }
 
 impl Session {
+    fn start_from(&mut self, base: &Value) -> Result<()> {
+        let uid = self.base["metadata"]["uid"].as_str().unwrap_or_default();
+        self.base = serde_json::from_str(&base.to_string().replace("<uid of base>", uid))?;
+        Ok(())
+    }
+
     async fn run(&mut self, case: &Case) -> Result<Option<Difference>> {
         let real = self.recorded_answer(case)?;
         let body = match &case.edits {
