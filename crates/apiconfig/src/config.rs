@@ -8,10 +8,11 @@ mod own_address;
 mod serving;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use apimachinery::cidr::{ServiceRanges, ServiceRangesError};
 pub use audit::{AuditConfig, AuditRotation, AuditWebhookConfig};
 pub use overrides::StoreOverride;
 pub use serving::{NamedKeyPair, ServingConfig};
@@ -92,6 +93,7 @@ pub struct Config {
     /// 0 disables compaction by this server.
     pub etcd_compaction_interval: Duration,
     pub event_ttl_s: i64,
+    /// One CIDR, or one of each IP family with a comma between them.
     pub service_cluster_ip_range: String,
     pub service_node_port_range: (u16, u16),
     pub enable_admission_plugins: Vec<String>,
@@ -333,11 +335,24 @@ impl Config {
     pub fn advertised(&self) -> IpAddr {
         match self.advertise_address {
             Some(address) => address,
+            None if self.bind_address == Ipv6Addr::UNSPECIFIED
+                && self.service_ranges().is_ok_and(|ranges| ranges.first_address().is_ipv6()) =>
+            {
+                own_address::host_address_v6().unwrap_or(Ipv6Addr::LOCALHOST).into()
+            }
             None if self.bind_address.is_unspecified() => {
                 own_address::host_address().unwrap_or(Ipv4Addr::LOCALHOST).into()
             }
             None => self.bind_address,
         }
+    }
+
+    pub fn service_ranges(&self) -> Result<ServiceRanges, ConfigError> {
+        self.service_cluster_ip_range.parse().map_err(|error: ServiceRangesError| ConfigError::Value {
+            flag: "service-cluster-ip-range",
+            value: self.service_cluster_ip_range.clone(),
+            why: error.to_string(),
+        })
     }
 
     /// `host:port` in the URLs that name this server.

@@ -12,6 +12,7 @@
 
 pub mod amounts;
 mod checks;
+pub mod cidr;
 pub mod conversion;
 pub mod cron;
 mod defaulter;

@@ -214,6 +214,8 @@ pub struct Options {
     pub deletion_finalizer: Option<&'static str>,
     /// An object with neither `name` nor `generateName` gets a UUID as its name
     pub name_is_optional: bool,
+    /// `generateName` is the whole name
+    pub generates_no_suffix: bool,
     /// Objects are removed after `--event-ttl`
     pub expires: bool,
     /// A watch that selects one `spec.nodeName` is woken only by changes on that node
@@ -247,6 +249,7 @@ impl Options {
         deletion_sets_only_timestamp: false,
         deletion_finalizer: None,
         name_is_optional: false,
+        generates_no_suffix: false,
         expires: false,
         indexed_by_node: false,
         field_annotation: None,

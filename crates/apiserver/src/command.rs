@@ -11,7 +11,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use apiconfig::{Config, ConfigError, TlsError};
-use registry::strategy::addresses::Addresses;
 use storage::StoreClients;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
@@ -128,8 +127,7 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
     if config.etcd_servers.is_empty() {
         return Err(ConfigError::NoEtcd.into());
     }
-    let service = Addresses::new(&config).map_err(|error| ConfigError::Usage(error.to_string()))?.first();
-    self_signed::ensure(&config, Some(service.into()))?;
+    self_signed::ensure(&config, Some(config.service_ranges()?.first_address()))?;
     let tls = server_config(&config)?;
     let store_tls = store_tls(&config)?;
     let connect = |servers: &[String]| {

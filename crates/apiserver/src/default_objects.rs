@@ -200,6 +200,9 @@ async fn ensure_once(server: &ApiServer) -> Result<(), EnsureError> {
         run(NAMESPACES.iter().map(|name| ensure_namespace(server, name))).await?;
         run(policy::objects().into_iter().map(|wanted| reconcile(server, wanted))).await?;
         retired::delete(server).await?;
+        skip_unreadable(
+            kubernetes_service::ensure_range(server.registry()).await.map_err(EnsureError::Create),
+        )?;
     }
     let authentication = async { skip_unreadable(ensure_authentication(server).await) };
     let service = async {

@@ -100,6 +100,12 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
         });
     }
     keep_running(server, "default objects", |server, _| default_objects::create_system_objects(server));
+    keep_running(server, "Service kubernetes", |server, stop| {
+        poststart::kubernetes_service::run(server.0.registry.clone(), stop)
+    });
+    keep_running(server, "repair of IPAddresses", |server, stop| {
+        poststart::ip_addresses::run(server.0.registry.clone(), stop)
+    });
     keep_running(server, "published CAs", |server, _| default_objects::publish_authentication(server));
     keep_running(server, "flow control", |server, stop| async move {
         let Some(levels) = server.flow_control().levels() else { return };

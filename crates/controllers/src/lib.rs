@@ -24,7 +24,6 @@ mod storage;
 mod workloads;
 
 // Shared by several areas.
-mod cidr;
 mod selectors;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Creates the service `kubernetes` in namespace `default`, through which pods reach this API.
+//! Creates the service `kubernetes` in namespace `default`, through which pods reach this API, and its ServiceCIDR.
 //!
 //! Invariant: it can run repeatedly, and on several members at once, without changing correct objects. Each member adds
 //! its own address.
@@ -6,23 +6,93 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use apimachinery::cidr::{Family, Range, ServiceRanges};
 use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
 use apimachinery::views::corev1::{EndpointSubset, Endpoints, EndpointsMut, Service, ServiceMut};
 use apimachinery::views::discoveryv1::{Endpoint, EndpointSlice, EndpointSliceMut};
+use apimachinery::views::networkingv1::{ServiceCIDR, ServiceCIDRMut};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta};
 use apirequest::User;
+use registry::strategy::addresses::{DEFAULT_NAME, GROUP};
 use registry::{Part, Registry, Source, Updated, Write};
 use serde_json::json;
-use tracing::warn;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
 
 const NAMESPACE: &str = "default";
 const NAME: &str = "kubernetes";
 const PORT: u16 = 443;
 /// Attempts when other members write at the same time.
 const ATTEMPTS: usize = 5;
+/// Source: upstream `DefaultEndpointReconcilerInterval`.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Creates again what a client has deleted. Runs until the server stops.
+pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
+    let config = registry.config();
+    let (advertised, own) = (config.advertised(), registry.addresses().ranges().first_address());
+    if config.publishes_endpoints && Family::of(advertised) != Family::of(own) && !advertised.is_loopback() {
+        warn!(%advertised, service = %own, "pods cannot reach the Service kubernetes: the advertised address has another IP family");
+    }
+    let lacks = |group: &str, plural: &str, item: &str| {
+        find(group, plural).is_ok_and(|resource| registry.cacher().cached(resource, item).is_none())
+    };
+    let item = format!("{NAMESPACE}/{NAME}");
+    while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+        if lacks(GROUP, "servicecidrs", DEFAULT_NAME)
+            && let Err(error) = ensure_range(&registry).await
+        {
+            warn!(%error, "failed to create the default ServiceCIDR, retrying");
+        }
+        let lacks_endpoints =
+            lacks("", "endpoints", &item) || lacks("discovery.k8s.io", "endpointslices", &item);
+        if (lacks("", "services", &item) || config.publishes_endpoints && lacks_endpoints)
+            && let Err(error) = ensure(&registry).await
+        {
+            warn!(%error, "failed to create the Service kubernetes, retrying");
+        }
+    }
+}
+
+pub(crate) fn service_cidr(ranges: &ServiceRanges) -> Value {
+    let ranges: Vec<String> = ranges.all().iter().map(Range::to_string).collect();
+    json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": ranges}})
+}
+
+/// Creates the default ServiceCIDR, or adds the second family to it. Its ranges never change in another way.
+pub async fn ensure_range(registry: &Registry) -> Result<(), Status> {
+    let flag = registry.addresses().ranges();
+    let complete = |current: &Value| {
+        let texts = ServiceCIDR::of(current).spec().cidrs();
+        let stored: Vec<Range> = texts.iter().filter_map(Range::parse).collect();
+        let missing: Vec<Range> =
+            flag.all().iter().copied().filter(|range| !stored.contains(range)).collect();
+        let is_inside = |range: &Range| {
+            stored.iter().any(|known| known.overlaps(*range) && known.host_bits() >= range.host_bits())
+        };
+        match missing[..] {
+            [] => {}
+            [second] if flag.all().len() == 2 && stored.len() == 1 => {
+                let mut new = current.clone();
+                ServiceCIDRMut::of(&mut new).spec().cidrs().push(second.to_string());
+                return Some(new);
+            }
+            _ if missing.iter().all(is_inside) => {
+                info!(stored = %texts.json(), %flag, "the ServiceCIDR kubernetes is larger than --service-cluster-ip-range");
+            }
+            _ => warn!(
+                stored = %texts.json(), %flag,
+                "--service-cluster-ip-range does not change the ServiceCIDR kubernetes: add a ServiceCIDR for more addresses"
+            ),
+        }
+        None
+    };
+    create_or_update(registry, find(GROUP, "servicecidrs")?, service_cidr(flag), &complete).await
+}
 
 pub async fn ensure(registry: &Registry) -> Result<(), Status> {
     let config = registry.config();
@@ -32,8 +102,8 @@ pub async fn ensure(registry: &Registry) -> Result<(), Status> {
     let service = json!({
         "metadata": {"name": NAME, "labels": {"component": "apiserver", "provider": "kubernetes"}},
         "spec": {
-            "type": "ClusterIP", "clusterIP": registry.addresses().first().to_string(),
-            "sessionAffinity": "None",
+            "type": "ClusterIP", "clusterIP": registry.addresses().ranges().first_address().to_string(),
+            "ipFamilyPolicy": "SingleStack", "sessionAffinity": "None",
             "ports": [{"name": "https", "protocol": "TCP", "port": PORT, "targetPort": port}],
         },
     });
@@ -107,24 +177,26 @@ fn with_node_port(service: &Value, node_port: Option<u16>) -> Option<Value> {
     Some(service)
 }
 
-/// A slice has one list of ports, so a member with another port than the first one needs its own slice.
+/// A slice has one family and one list of ports, so a member that differs from the first one needs its own slice.
 async fn ensure_slice(registry: &Registry, address: &str, port: u16) -> Result<(), Status> {
     let slices = find("discovery.k8s.io", "endpointslices")?;
     let slice = |name: &str| {
         json!({
             "metadata": {"name": name, "labels": {"kubernetes.io/service-name": NAME}},
-            "addressType": "IPv4",
+            "addressType": Family::of(registry.config().advertised()).name(),
             "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
             "endpoints": [{"addresses": [address], "conditions": {"ready": true}}],
         })
     };
-    let has_our_ports = |other: &Value| {
-        EndpointSlice::of(other).ports().json() == EndpointSlice::of(&slice(NAME)).ports().json()
+    let fits = |other: &Value| {
+        let ours = slice(NAME);
+        let [ours, other] = [&ours, other].map(EndpointSlice::of);
+        ours.ports().json() == other.ports().json() && ours.address_type() == other.address_type()
     };
     let mut name = NAME.to_owned();
     let item = format!("{NAMESPACE}/{NAME}");
     let first = registry.cacher().fetch(slices, &item).await?.0;
-    if first.is_some_and(|first| !has_our_ports(first.value())) {
+    if first.is_some_and(|first| !fits(first.value())) {
         name = format!("{NAME}-{}-{port}", address.replace(['.', ':'], "-"));
     }
     create_or_update(registry, slices, slice(&name), &|current| {
@@ -134,7 +206,7 @@ async fn ensure_slice(registry: &Registry, address: &str, port: u16) -> Result<(
             !Endpoint::of(endpoint).addresses().first().is_some_and(|first| is_unreachable(first, address))
         });
         let known = endpoints.iter().any(|endpoint| Endpoint::of(endpoint).addresses().iter().eq([address]));
-        if known && endpoints.len() == before || !has_our_ports(current) {
+        if known && endpoints.len() == before || !fits(current) {
             return None;
         }
         endpoints.extend((!known).then(|| json!({"addresses": [address], "conditions": {"ready": true}})));
@@ -163,8 +235,11 @@ async fn create_or_update(
     complete: &(dyn Fn(&Value) -> Option<Value> + Sync),
 ) -> Result<(), Status> {
     let caller = User::server();
-    let write = Write::by_server(&caller, resource, NAMESPACE, "");
-    meta::of_mut(&mut wanted).set_namespace(NAMESPACE).set_type(&resource.api_version(), &resource.kind);
+    let write = Write::by_server(&caller, resource, if resource.namespaced { NAMESPACE } else { "" }, "");
+    meta::of_mut(&mut wanted).set_type(&resource.api_version(), &resource.kind);
+    if resource.namespaced {
+        meta::of_mut(&mut wanted).set_namespace(NAMESPACE);
+    }
     let name = meta::of(&wanted).name().to_owned();
     let mut last = Status::modified(storage::group_resource(resource), &name);
     let mut may_exist = registry.cacher().cached(resource, &write.item(&name)).is_some();

@@ -5,6 +5,7 @@
 
 pub mod crd;
 pub mod flow_schemas;
+pub mod ip_addresses;
 pub mod kubernetes_service;
 pub mod secret_tokens;
 pub mod system_objects;

@@ -10,6 +10,8 @@ use apimachinery::kinds::Catalog;
 use flowcontrol::defaults::{flow_schemas, priority_levels};
 use serde_json::json;
 
+use crate::kubernetes_service::service_cidr;
+
 /// An object and the path of its collection.
 pub struct SystemObject {
     pub plural: &'static str,
@@ -45,9 +47,8 @@ const GROUP_PRIORITIES: &[(&str, i32)] = &[
 pub fn all(config: &Config) -> Vec<SystemObject> {
     let mut all = api_services(&config.runtime_config.restrict(Catalog::builtin()));
     all.extend(priority_classes());
-    let range =
-        json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": [config.service_cluster_ip_range]}});
-    all.push(SystemObject { plural: "servicecidrs", group: "networking.k8s.io", value: range });
+    let range = config.service_ranges().map(|ranges| service_cidr(&ranges));
+    all.extend(range.map(|value| SystemObject { plural: "servicecidrs", group: "networking.k8s.io", value }));
     for (plural, objects) in
         [("prioritylevelconfigurations", priority_levels()), ("flowschemas", flow_schemas())]
     {

@@ -62,7 +62,10 @@ impl Registry {
             let Some(mut value) = (if may_repeat { next.clone() } else { next.take() }) else { break };
             if generated {
                 let base = meta::of(&value).generate_name().to_owned();
-                let name = names::generate_name(&base, |below| rand::rng().random_range(0..below));
+                let name = match write.stored().options().generates_no_suffix {
+                    true => base,
+                    false => names::generate_name(&base, |below| rand::rng().random_range(0..below)),
+                };
                 meta::of_mut(&mut value).set_name(&name);
             }
             last_name = meta::of(&value).name().to_owned();
@@ -158,6 +161,10 @@ impl Registry {
         write.warn(|| validate::prepare_warnings(write.resource, &value));
         rest::prepare_create(write.ruled_by(), &mut value, &write.context());
         let extension = Extension::of(write.stored());
+        let mut extra = match extension {
+            Extension::Service => self.allocate(write, &mut value, None).await?,
+            _ => Vec::new(),
+        };
         if let Extension::Devices(kind) = extension {
             errors.extend(Box::pin(devices::validate_create(&self.environment, write, kind, &value)).await?);
         }
@@ -176,10 +183,6 @@ impl Registry {
         if custom {
             value = conversion::to_stored(self.cacher().webhooks(), write.resource, value).await?;
         }
-        let mut extra = match extension {
-            Extension::Service => self.addresses.claim(self.cacher(), write, &mut value, None).await?,
-            _ => Vec::new(),
-        };
         extra.extend(charge.operations());
         if let (Some(custom), Some(definitions)) = (&write.resource.custom, kinds::find(GROUP, "v1", PLURAL))
         {

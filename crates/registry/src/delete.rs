@@ -18,7 +18,7 @@ use storage::group_resource;
 use storage::object::Object;
 use storage::record::Encoded;
 
-use crate::strategy::{Extension, addresses};
+use crate::strategy::Extension;
 use crate::{Registry, Write};
 
 const ATTEMPTS_MAX: usize = 64;
@@ -94,8 +94,15 @@ impl Registry {
     /// Operations for the transaction that removes the object: they free what was allocated for it.
     pub(crate) async fn release(&self, stored: &Resource, object: &Value) -> Result<Vec<ExtraOp>, Status> {
         match Extension::of(stored) {
-            Extension::Service => addresses::release(self.cacher(), object).await,
+            Extension::Service => self.release_allocated(object).await,
             _ => Ok(Vec::new()),
+        }
+    }
+
+    pub(crate) async fn after_removal(&self, write: &Write<'_>, object: &Value, revision: i64) {
+        self.wait_until_cached(write, revision).await;
+        if Extension::of(write.stored()) == Extension::Service {
+            self.delete_endpoints(object).await;
         }
     }
 
@@ -123,7 +130,7 @@ impl Registry {
                 let extra = self.release(stored, old.value()).await?;
                 match self.storage.delete(&key, old.revision(), &extra, write.deadline).await? {
                     Swapped::At(revision) => {
-                        self.wait_until_cached(write, revision).await;
+                        self.after_removal(write, old.value(), revision).await;
                         let gone = Arc::new(Object::new(last, revision, old.size_bytes()));
                         return Ok(Ok(Deleted::Gone(self.last_seen(write, &gone).await?)));
                     }

@@ -156,7 +156,7 @@ impl Registry {
             Next::Remove(value) => {
                 let swapped = self.storage.delete(&key, old.revision(), extra, write.deadline).await?;
                 if let Swapped::At(revision) = swapped {
-                    self.wait_until_cached(write, revision).await;
+                    self.after_removal(write, old.value(), revision).await;
                     return Ok(Ok(Arc::new(Object::new(value, revision, old.size_bytes()))));
                 }
                 swapped
@@ -221,6 +221,10 @@ impl Registry {
         let known = if custom { shown.value() } else { old.value() };
         let mut errors = Vec::new();
         let extension = Extension::of(stored);
+        let mut extra = match (extension, part) {
+            (Extension::Service, Part::Main) => self.allocate(write, &mut new, Some(old.value())).await?,
+            _ => Vec::new(),
+        };
         if let Extension::Devices(kind) = extension {
             errors =
                 Box::pin(devices::validate_update(&self.environment, write, kind, part, source, &new, known))
@@ -253,12 +257,6 @@ impl Registry {
             let extra = self.release(stored, old.value()).await?;
             return Ok((Next::Remove(new), extra));
         }
-        let mut extra = match (extension, part) {
-            (Extension::Service, Part::Main) => {
-                self.addresses.claim(self.cacher(), write, &mut new, Some(old.value())).await?
-            }
-            _ => Vec::new(),
-        };
         extra.extend(charge.operations());
         Ok((Next::Put(new, charge), extra))
     }

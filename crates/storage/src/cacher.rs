@@ -23,7 +23,7 @@ pub use read::ListMeta;
 pub use stores::{HealthError, Store};
 
 use crate::crd::Crds;
-use crate::etcd::{ReadError, Storage, Stored};
+use crate::etcd::Storage;
 use crate::feed::Reader;
 use crate::object::Object;
 use crate::services;
@@ -102,16 +102,6 @@ impl Cacher {
             Some(known) if known.generation() >= all.generation() => known.clone(),
             _ => served.insert(Arc::new(config.restrict(&all))).clone(),
         }
-    }
-
-    /// The prefix of all keys, with its slash.
-    pub fn root(&self) -> String {
-        self.storage.root()
-    }
-
-    /// A key that is no object, by a linearizable read.
-    pub async fn get_raw(&self, key: &str) -> Result<Option<Stored>, ReadError> {
-        Ok(self.storage.get(key).await?.0)
     }
 
     /// The store's key of an object.

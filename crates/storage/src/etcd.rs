@@ -40,6 +40,8 @@ pub use unreadable::{CorruptObject, Unreadable, decode};
 /// Rows per request when a whole range is read. Upstream's pkg/storage/etcd3 `maxLimit` is 10 000; with smaller pages a
 /// response has about 1 MiB.
 const PAGE_ROWS: i64 = 1_000;
+/// Half of etcd's default `--max-txn-ops`: a nested transaction may use what the one around it leaves.
+pub const NESTED_OPERATIONS_MAX: usize = 64;
 /// Timeout of a call to the store if the request allows more.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of objects that may share a lease, and how much longer a shared lease may live. Source: upstream
@@ -69,6 +71,9 @@ pub enum ExtraOp {
     Exists { key: String },
     /// No key with this prefix may exist.
     Empty { prefix: String },
+    /// More writes than a transaction can have conditions. No key with this prefix may have been written after
+    /// `read_at`; the conditions of `operations` are not checked.
+    Many { prefix: String, read_at: i64, operations: Vec<ExtraOp> },
 }
 
 impl ExtraOp {
@@ -78,7 +83,8 @@ impl ExtraOp {
             | ExtraOp::Delete { key, .. }
             | ExtraOp::Replace { key, .. }
             | ExtraOp::Exists { key }
-            | ExtraOp::Empty { prefix: key } => key,
+            | ExtraOp::Empty { prefix: key }
+            | ExtraOp::Many { prefix: key, .. } => key,
         }
     }
 
@@ -94,6 +100,11 @@ impl ExtraOp {
             ExtraOp::Empty { prefix } => {
                 pb::Compare { range_end: wire::prefix_end(prefix.as_bytes()), ..unchanged_since(prefix, 0) }
             }
+            ExtraOp::Many { prefix, read_at, .. } => pb::Compare {
+                result: CompareResult::Less as i32,
+                range_end: wire::prefix_end(prefix.as_bytes()),
+                ..unchanged_since(prefix, read_at + 1)
+            },
         }
     }
 }
@@ -319,13 +330,23 @@ impl Storage {
     async fn writes_of(&self, extra: &[ExtraOp]) -> Result<Vec<request_op::Request>, WriteError> {
         let mut writes = Vec::with_capacity(extra.len());
         for extra in extra {
-            writes.extend(match extra {
+            match extra {
                 ExtraOp::Create { key, value } | ExtraOp::Replace { key, value, .. } => {
-                    Some(put(key, self.to_stored(key, value.clone()).await?, 0))
+                    writes.push(put(key, self.to_stored(key, value.clone()).await?, 0));
                 }
-                ExtraOp::Delete { key, .. } => Some(delete(key)),
-                ExtraOp::Exists { .. } | ExtraOp::Empty { .. } => None,
-            });
+                ExtraOp::Delete { key, .. } => writes.push(delete(key)),
+                ExtraOp::Exists { .. } | ExtraOp::Empty { .. } => {}
+                ExtraOp::Many { operations, .. } => {
+                    for part in operations.chunks(NESTED_OPERATIONS_MAX) {
+                        let part = Box::pin(self.writes_of(part)).await?.into_iter();
+                        let success = part.map(|request| pb::RequestOp { request: Some(request) }).collect();
+                        writes.push(request_op::Request::RequestTxn(pb::TxnRequest {
+                            success,
+                            ..Default::default()
+                        }));
+                    }
+                }
+            }
         }
         Ok(writes)
     }

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use http::Method;
+use kubeclient::Client;
 use releases::{Server, difference, lasting, objects, releases, unpack};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[test]
 fn a_store_that_was_stopped_answers_as_before() -> Result<()> {
@@ -64,7 +66,21 @@ async fn a_control_plane_has_its_objects() -> Result<()> {
                 ensure!(changed.is_none(), "{}: {path} {name}: {changed:?}", release.display());
             }
         }
+        grows_by_a_service_cidr(&server.api().await?).await.with_context(|| release.display().to_string())?;
         server.stop()?;
     }
+    Ok(())
+}
+
+async fn grows_by_a_service_cidr(api: &Client) -> Result<()> {
+    const SERVICES: &str = "/api/v1/namespaces/default/services";
+    let kubernetes = api.request(Method::GET, &format!("{SERVICES}/kubernetes"), None).await?;
+    ensure!(kubernetes["spec"]["clusterIP"] == "10.0.0.1", "{kubernetes}");
+    let spec = json!({"clusterIP": "10.1.2.3", "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "outside"}, "spec": spec});
+    ensure!(api.request(Method::POST, SERVICES, Some(&service)).await.is_err(), "no range has the address");
+    let range = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.1.0.0/16"]}});
+    api.request(Method::POST, "/apis/networking.k8s.io/v1/servicecidrs", Some(&range)).await?;
+    api.request(Method::POST, SERVICES, Some(&service)).await?;
     Ok(())
 }

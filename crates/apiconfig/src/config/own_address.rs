@@ -1,18 +1,48 @@
 //! Determines the address of this machine for a server that listens on all addresses and has no advertised one.
 //!
-//! Like kube-apiserver, it uses an address of the interface with the default route. Only IPv4, like the addresses of
-//! services. Source: apimachinery util/net `ChooseHostInterface`.
+//! Like kube-apiserver, it uses an address of the interface with the default route. Source: apimachinery util/net
+//! `ChooseHostInterface`.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
 /// `None` if the machine has no default route.
 pub(super) fn host_address() -> Option<Ipv4Addr> {
-    static ADDRESS: LazyLock<Option<Ipv4Addr>> = LazyLock::new(|| {
-        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        choose(&read("/proc/net/route"), &read("/proc/net/fib_trie"))
-    });
+    static ADDRESS: LazyLock<Option<Ipv4Addr>> =
+        LazyLock::new(|| choose(&read("/proc/net/route"), &read("/proc/net/fib_trie")));
     *ADDRESS
+}
+
+pub(super) fn host_address_v6() -> Option<Ipv6Addr> {
+    static ADDRESS: LazyLock<Option<Ipv6Addr>> =
+        LazyLock::new(|| choose_v6(&read("/proc/net/ipv6_route"), &read("/proc/net/if_inet6")));
+    *ADDRESS
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The first address of global scope on an interface with a default route. All numbers are hexadecimal.
+fn choose_v6(routes: &str, addresses: &str) -> Option<Ipv6Addr> {
+    fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+        text.lines().map(|line| line.split_whitespace().collect())
+    }
+    let mut defaults: Vec<(&str, &str)> = rows(routes)
+        .filter_map(|row| match row[..] {
+            [_, "00", _, _, _, metric, _, _, _, interface] if interface != "lo" => Some((metric, interface)),
+            _ => None,
+        })
+        .collect();
+    defaults.sort_unstable();
+    defaults.into_iter().find_map(|(_, wanted)| {
+        rows(addresses).find_map(|row| match row[..] {
+            [address, _, _, "00", _, interface] if interface == wanted => {
+                u128::from_str_radix(address, 16).ok().map(Ipv6Addr::from)
+            }
+            _ => None,
+        })
+    })
 }
 
 struct Route<'r> {
@@ -74,6 +104,17 @@ mod tests {
         let line = |address: &&str| format!("     |-- {address}\n        /32 host LOCAL\n");
         let lines: String = addresses.iter().map(line).collect();
         format!("Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- 10.0.0.0\n        /24 link UNICAST\n{lines}")
+    }
+
+    #[test]
+    fn an_address_of_ipv6_is_global_and_on_the_interface_with_the_default_route() {
+        let route = |length: &str, interface: &str| format!("0 {length} 0 00 0 00000400 1 0 3 {interface}\n");
+        let addresses = "fe800000000000000000000000000002 02 40 20 80 eth0\n\
+                         fd000000000000000000000000000001 03 40 00 80 cni0\n\
+                         20010db8000000000000000000000002 02 40 00 80 eth0\n";
+        let others = route("40", "cni0") + &route("00", "lo");
+        assert_eq!(choose_v6(&others, addresses), None);
+        assert_eq!(choose_v6(&(others + &route("00", "eth0")), addresses), "2001:db8::2".parse().ok());
     }
 
     #[test]

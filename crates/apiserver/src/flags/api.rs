@@ -1,9 +1,9 @@
 //! Flags that say which APIs are served, and what they admit.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use apiconfig::{Config, ConfigError, FeatureGates, RuntimeConfig};
+use registry::strategy::addresses::HOST_BITS_MAX;
 
 use super::{GoBool, invalid};
 
@@ -34,7 +34,8 @@ pub(super) struct ApiFlags {
     /// Host in the addresses that discovery and the OpenID configuration name [default: the advertised address]
     #[arg(long)]
     external_hostname: Option<String>,
-    /// CIDR of the addresses given to services. Of two ranges, only that of IPv4 is used
+    /// CIDR of the addresses given to services, or one of each IP family; the first is that of the default family. It
+    /// becomes the ServiceCIDR kubernetes, which a later start only extends by the second family
     #[arg(long, default_value = "10.0.0.0/24")]
     service_cluster_ip_range: String,
     /// Ports given to services of type NodePort
@@ -59,7 +60,7 @@ impl ApiFlags {
             let why = format!("kubernetes service node port range {low}-{high} doesn't contain {port}");
             return Err(ConfigError::Usage(why));
         }
-        Ok(Config {
+        let config = Config {
             allow_privileged: self.allow_privileged.0,
             runtime_config: RuntimeConfig::new(&runtime_config, warnings).map_err(ConfigError::Usage)?,
             feature_gates: FeatureGates::new(
@@ -71,12 +72,19 @@ impl ApiFlags {
             garbage_collection: self.enable_garbage_collector.0,
             aggregator_rejects_redirects: self.aggregator_reject_forwarding_redirect.0,
             external_hostname: self.external_hostname,
-            service_cluster_ip_range: ipv4_range(&self.service_cluster_ip_range, warnings)?,
+            service_cluster_ip_range: self.service_cluster_ip_range,
             service_node_port_range: (low, high),
             kubernetes_service_node_port: node_port,
             publishes_endpoints: publishes_endpoints(self.endpoint_reconciler_type.as_deref(), warnings)?,
             ..config
-        })
+        };
+        for range in config.service_ranges()?.all().iter().filter(|range| range.host_bits() > HOST_BITS_MAX) {
+            warnings.push(format!(
+                "--service-cluster-ip-range={} is honoured in part: {range} is larger than a /64, and gives no addresses",
+                config.service_cluster_ip_range
+            ));
+        }
+        Ok(config)
     }
 }
 
@@ -113,27 +121,6 @@ fn publishes_endpoints(reconciler: Option<&str>, warnings: &mut Vec<String>) -> 
         }
         Some(other) => Err(invalid("endpoint-reconciler-type", other, "must be lease, master-count or none")),
     }
-}
-
-/// A single range, or that of IPv4 out of a dual-stack pair.
-fn ipv4_range(text: &str, warnings: &mut Vec<String>) -> Result<String, ConfigError> {
-    let is_ipv4 = |range: &str| Some(range.trim().split_once('/')?.0.parse::<IpAddr>().ok()?.is_ipv4());
-    let Some((first, second)) = text.split_once(',') else { return Ok(text.to_owned()) };
-    let (used, unused) = match (is_ipv4(first), is_ipv4(second).filter(|_| !second.contains(','))) {
-        (Some(true), Some(false)) => (first, second),
-        (Some(false), Some(true)) => (second, first),
-        _ => {
-            return Err(invalid(
-                "service-cluster-ip-range",
-                text,
-                "must be two CIDRs of different IP families",
-            ));
-        }
-    };
-    warnings.push(format!(
-        "--service-cluster-ip-range={text} is honoured in part: services get addresses of {used} only, none of {unused}"
-    ));
-    Ok(used.trim().to_owned())
 }
 
 /// `30000-32767`

@@ -80,16 +80,16 @@ fn a_value_that_is_not_honoured_is_named_and_one_that_describes_us_is_not() {
         ("--tls-curve-preferences=4588", true),
         ("--feature-gates=HPAScaleToZero=true", true),
         ("--runtime-config=api/beta=true", true),
-        ("--service-cluster-ip-range=fd00::/108,10.0.0.0/16", true),
+        ("--service-cluster-ip-range=fd00::/108,10.0.0.0/16", false),
+        ("--service-cluster-ip-range=10.0.0.0/16,fd00::/48", true),
     ] {
-        let (config, warnings) = parse(&format!("--authorization-mode=RBAC {flag}")).unwrap();
+        let (_, warnings) = parse(&format!("--authorization-mode=RBAC {flag}")).unwrap();
         assert_eq!(
             warnings.first().is_some_and(|line| line.starts_with(flag)),
             is_named,
             "{flag}: {warnings:?}"
         );
         assert_eq!(warnings.is_empty(), !is_named, "{flag}");
-        assert!(config.service_cluster_ip_range.starts_with("10.0.0.0/"));
     }
 }
 

@@ -180,6 +180,47 @@ async fn the_service_kubernetes_follows_its_flags_at_each_start() {
 }
 
 #[tokio::test]
+async fn a_later_start_adds_a_family_to_the_range_of_services_and_changes_nothing_else() {
+    let etcd = FakeEtcd::new();
+    for (number, flag, stored, expected) in [
+        (1, "10.0.0.0/24", json!(["10.0.0.0/24"]), &["10.0.0."][..]),
+        (2, "10.5.0.0/16", json!(["10.0.0.0/24"]), &["10.0.0."]),
+        (3, "10.0.0.0/24,fd00::/108", json!(["10.0.0.0/24", "fd00::/108"]), &["10.0.0.", "fd00::"]),
+        (4, "10.0.0.0/24", json!(["10.0.0.0/24", "fd00::/108"]), &["10.0.0."]),
+    ] {
+        let member = Member::start_with(&etcd, config(&format!("--service-cluster-ip-range={flag}"))).await;
+        let range = member.get(&root(), "/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await.body;
+        assert_eq!(range["spec"]["cidrs"], stored, "{flag}");
+        assert_eq!(member.get(&root(), KUBERNETES).await.body["spec"]["clusterIPs"], json!(["10.0.0.1"]));
+        let spec = json!({"ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});
+        let service = json!({"metadata": {"name": format!("s{number}")}, "spec": spec});
+        let created = member.post(&root(), "/api/v1/namespaces/default/services", &service).await.body;
+        let addresses = created["spec"]["clusterIPs"].as_array().unwrap();
+        let fits = |(address, start): (&Value, &&str)| address.as_str().unwrap().starts_with(start);
+        assert!(
+            addresses.len() == expected.len() && addresses.iter().zip(expected).all(fits),
+            "{flag}: {created}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_service_kubernetes_and_its_range_come_back() {
+    let member = start("").await;
+    for path in [KUBERNETES, "/apis/networking.k8s.io/v1/servicecidrs/kubernetes"] {
+        assert_eq!(member.delete(&root(), path).await.code, 200);
+    }
+    tokio::time::pause();
+    for path in [KUBERNETES, "/apis/networking.k8s.io/v1/servicecidrs/kubernetes"] {
+        let mut seconds_left = 0..600;
+        while member.get(&root(), path).await.code != 200 {
+            assert!(seconds_left.next().is_some(), "{path} is missing");
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_node_port_that_another_service_has_does_not_stop_the_start() {
     let etcd = FakeEtcd::new();
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30443}]});

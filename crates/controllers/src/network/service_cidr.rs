@@ -3,6 +3,8 @@
 //! Source of rules and texts: upstream's `pkg/controller/servicecidrs`. Not here: assigning addresses to Services (the
 //! API server).
 
+use apimachinery::cidr::Range;
+use apimachinery::groups::core::service::{ALLOCATOR, MANAGED_BY};
 use apimachinery::views::corev1::Service;
 use apimachinery::views::metav1::ConditionMut;
 use apimachinery::views::networkingv1::{IPAddress, ServiceCIDR};
@@ -10,8 +12,6 @@ use apimachinery::{Value, meta, time};
 use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
-
-use crate::cidr::Range;
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 /// For a short time after the deletion of a range, servers may still assign its addresses. Source: upstream
@@ -46,10 +46,12 @@ fn is_needed(cache: &Cache, range: ServiceCIDR<'_>) -> bool {
         others.filter(|other| !other.is_terminating()).flat_map(|other| ranges(other)).collect();
     let own: Vec<Range> = ranges(range).collect();
     let services = cache.all::<Service>().flat_map(|service| service.spec().cluster_ips());
-    let addresses = cache.all::<IPAddress>().map(|address| address.meta().name());
-    let mut addresses = addresses.chain(services);
+    let claims = cache.all::<IPAddress>().filter(|claim| claim.meta().label(MANAGED_BY) == Some(ALLOCATOR));
+    let mut addresses =
+        claims.map(|claim| claim.meta().name()).chain(services).filter_map(|text| text.parse().ok());
     addresses.any(|address| {
-        own.iter().any(|range| range.has(address)) && !others.iter().any(|range| range.has(address))
+        let has = |range: &Range| range.is_usable(address);
+        own.iter().any(has) && !others.iter().any(has)
     })
 }
 

@@ -3,11 +3,10 @@
 //! Invariant: a single key stands for all nodes, and the writes of a plan are in the cache before the next one, so no
 //! two nodes get the same range. Source of rules and texts: upstream's `pkg/controller/nodeipam`, `RangeAllocator`.
 
+use apimachinery::cidr::{Family, Range};
 use apimachinery::views::corev1::{Node, NodeMut};
 use reconciler::prelude::*;
 use serde_json::json;
-
-use crate::cidr::Range;
 
 /// Source: upstream's defaults of `--node-cidr-mask-size-ipv4` and `-ipv6`.
 const LENGTH_V4: u32 = 24;
@@ -73,7 +72,7 @@ impl PodRanges {
             if !range.has_parts(length(range)) {
                 return Err(PodRangesError::TooSmall { range: part.to_owned(), length: length(range) });
             }
-            if ranges.iter().any(|known: &Range| known.is_v6() == range.is_v6()) {
+            if ranges.iter().any(|known: &Range| known.family() == range.family()) {
                 return Err(PodRangesError::RepeatedFamily);
             }
             ranges.push(range);
@@ -83,7 +82,7 @@ impl PodRanges {
 }
 
 fn length(range: Range) -> u32 {
-    if range.is_v6() { LENGTH_V6 } else { LENGTH_V4 }
+    if range.family() == Family::V6 { LENGTH_V6 } else { LENGTH_V4 }
 }
 
 /// Numbers of free subranges, in order. `taken` contains the first and the last number of each node's range.

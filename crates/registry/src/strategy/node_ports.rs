@@ -1,178 +1,251 @@
-//! Node ports of services.
+//! Node ports of Services.
 //!
-//! Invariant: a port is reserved by a key, which is created and deleted in the same transaction as the service, like
-//! the addresses (addresses.rs). For services from before these keys existed, the cache is
-//! checked (holdings.rs).
+//! Invariant: a port is reserved by a key, which is created and deleted in the same transaction as the Service, like
+//! the addresses (addresses.rs). For Services from before these keys existed, the cache is checked (holdings.rs).
+//! Source of the rules and texts: upstream's `pkg/registry/core/service/{storage/alloc.go,portallocator}`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::groups::core::service::{needs_health_check_port, needs_node_ports};
+use apimachinery::groups::core::service::{is_on_nodes, needs_health_check_port, needs_node_ports};
 use apimachinery::status::{FieldError, Path, Status};
-use apimachinery::views::corev1::{Service, ServiceMut};
+use apimachinery::views::corev1::{Service, ServiceMut, ServiceSpec};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta};
 use bytes::Bytes;
-use rand::Rng as _;
 use serde_json::json;
-use storage::etcd::ExtraOp;
-use storage::{Cacher, group_kind, item};
+use storage::etcd::{ExtraOp, NESTED_OPERATIONS_MAX, Storage, Stored};
+use storage::group_kind;
 
-use super::holdings::Holdings;
-use crate::Write;
+use super::holdings::{Taken, bands, held_ports, named_ports};
+use crate::{Registry, Write};
 
-pub(super) struct NodePorts {
-    pub(super) low: u16,
-    pub(super) high: u16,
-}
+/// Where the ports of a dry run begin, which are only examples.
+const AFTER_DEFAULT_RANGE: i64 = 32_768;
 
-/// What one service cannot have.
-struct Taken<'a> {
-    cacher: &'a Cacher,
-    by_others: &'a Holdings,
-    /// `namespace/name` of the service
-    mine: String,
-    by_itself: BTreeSet<i64>,
-}
-
-impl Taken<'_> {
-    fn contains(&self, number: i64) -> bool {
-        self.by_itself.contains(&number) || self.by_others.has_port(self.cacher, number, &self.mine)
-    }
-}
-
-impl NodePorts {
-    /// Assigns missing ports. The returned operations must be in the transaction of the service. `old` is the service
-    /// before an update.
-    pub(super) async fn claim(
-        &self,
-        cacher: &Cacher,
-        holdings: &Holdings,
-        write: &Write<'_>,
-        value: &mut Value,
-        old: Option<&Value>,
-    ) -> Result<Vec<ExtraOp>, Status> {
-        let owned = old.map(numbers).unwrap_or_default();
-        let name = meta::of(value).name().to_owned();
-        let mine = item(write.namespace, &name);
-        let mut taken = Taken { cacher, by_others: holdings, mine, by_itself: BTreeSet::new() };
-        self.check(write, value, &owned, &taken).await?;
-        taken.by_itself = numbers(value);
-        self.fill(value, &mut taken)?;
-        let now = numbers(value);
-        let owner = Bytes::from(json!({"namespace": write.namespace, "name": name}).to_string());
-        let added = now.difference(&owned).map(|number| key(cacher, *number));
-        let mut extra: Vec<ExtraOp> =
-            added.map(|key| ExtraOp::Create { key, value: owner.clone() }).collect();
-        extra.extend(release(cacher, owned.difference(&now)).await?);
-        Ok(extra)
-    }
-
-    /// Refuses requested ports that are not available.
-    async fn check(
-        &self,
-        write: &Write<'_>,
-        value: &Value,
-        owned: &BTreeSet<i64>,
-        taken: &Taken<'_>,
-    ) -> Result<(), Status> {
-        let spec = Path::new("spec");
-        let ports = spec.child("ports");
-        let new = |number: &i64| *number != 0 && !owned.contains(number);
-        for (index, number) in listed(value).filter(|(_, number)| new(number)) {
-            if let Some(why) = self.refusal(taken, number).await? {
-                let port = ports.index(index);
-                let error = FieldError::invalid(&port.child("nodePort"), number, why);
-                return Err(Status::invalid(group_kind(write.resource), meta::of(value).name(), &[error]));
-            }
-        }
-        if let Some(number) = Some(Service::of(value).spec().health_check_node_port()).filter(new)
-            && let Some(why) = self.refusal(taken, number).await?
-        {
-            let why = format!("failed to allocate requested HealthCheck NodePort {number}: {why}");
-            return Err(Status::internal(why));
-        }
-        Ok(())
-    }
-
-    /// Chooses ports that the service needs and did not request.
-    fn fill(&self, value: &mut Value, taken: &mut Taken<'_>) -> Result<(), Status> {
-        let mut service = ServiceMut::of(value);
-        let mut spec = service.spec();
-        if needs_health_check_port(spec.view()) && spec.view().health_check_node_port() == 0 {
-            spec.health_check_node_port().set(self.free(taken)?);
-        }
-        if !needs_node_ports(spec.view()) {
-            return Ok(());
-        }
-        // If two protocols use the same port, they also share the node port.
-        let mut chosen = BTreeMap::new();
-        for mut port in spec.ports().items() {
-            let sent = port.view();
-            let number = match (sent.node_port(), chosen.get(&sent.port())) {
-                (0, Some(twin)) => *twin,
-                (0, None) => self.free(taken)?,
-                (number, _) => number,
-            };
-            chosen.entry(sent.port()).or_insert(number);
-            port.node_port().set(number);
-        }
-        Ok(())
-    }
-
-    /// Why a service cannot use this port.
-    async fn refusal(&self, taken: &Taken<'_>, number: i64) -> Result<Option<String>, Status> {
-        let (low, high) = (self.low, self.high);
-        if !(i64::from(low)..=i64::from(high)).contains(&number) {
-            return Ok(Some(format!(
-                "provided port is not in the valid range. The range of valid ports is {low}-{high}"
-            )));
-        }
-        let key = key(taken.cacher, number);
-        let claimed = taken.contains(number) || taken.cacher.get_raw(&key).await?.is_some();
-        Ok(claimed.then(|| "provided port is already allocated".to_owned()))
-    }
-
-    /// A port that is free according to the cache; the transaction checks it again.
-    fn free(&self, taken: &mut Taken<'_>) -> Result<i64, Status> {
-        let (low, high) = (i64::from(self.low), i64::from(self.high));
-        let count = (high - low + 1).max(1);
-        let start = rand::rng().random_range(0..count);
-        let mut all = (0..count).map(|step| low + (start + step) % count);
-        let Some(free) = all.find(|number| !taken.contains(*number)) else {
-            return Err(Status::internal("failed to allocate a nodePort: range is full"));
+/// Assigns missing ports, unless it fails. The returned operations must be in the transaction of the Service. `old` is
+/// the Service before an update.
+pub(super) async fn claim(
+    registry: &Registry,
+    write: &Write<'_>,
+    service: &mut Value,
+    old: Option<&Value>,
+) -> Result<Vec<ExtraOp>, Status> {
+    let (name, sent) = (meta::of(service).name(), Service::of(service).spec());
+    let old = old.map(|old| Service::of(old).spec());
+    let had = old.map(held_ports).unwrap_or_default();
+    let mut claimed = had.clone();
+    // Repeated if the store has claims that the cache does not show.
+    let (ports, health_check, extra) = loop {
+        let (ports, health_check) = {
+            let index = registry.addresses.holdings.current(registry.cacher());
+            let range = registry.config().service_node_port_range;
+            let own = BTreeSet::new();
+            Choice { write, name, range, taken: &index.ports, claimed: &claimed, own }.all(sent, old)?
         };
-        taken.by_itself.insert(free);
-        Ok(free)
-    }
-}
-
-/// Releases all ports of a service in the transaction that deletes it.
-pub(super) async fn release_all(cacher: &Cacher, service: &Value) -> Result<Vec<ExtraOp>, Status> {
-    release(cacher, numbers(service).iter()).await
-}
-
-async fn release(cacher: &Cacher, numbers: impl Iterator<Item = &i64>) -> Result<Vec<ExtraOp>, Status> {
-    let mut extra = Vec::new();
-    for number in numbers {
-        let key = key(cacher, *number);
-        if let Some(claim) = cacher.get_raw(&key).await? {
-            extra.push(ExtraOp::Delete { key, expected: claim.revision });
+        let all = ports.iter().copied().chain([health_check]);
+        let has: BTreeSet<i64> = all.filter(|number| *number != 0 && is_on_nodes(sent)).collect();
+        let added = &has - &had;
+        let removed = old.map(|old| &named_ports(old) - &has).unwrap_or_default();
+        let claims =
+            Claims::read(&registry.storage, owner(write.namespace, name), &(&added | &removed)).await?;
+        // An earlier release has also reserved the ports that an ExternalName Service names.
+        let is_taken = |(number, claim): &(&i64, &Stored)| {
+            added.contains(number) && (old.is_none() || claim.value != claims.owner)
+        };
+        let known = claimed.len();
+        claimed.extend(claims.found.iter().filter(is_taken).map(|(number, _)| *number));
+        if claimed.len() == known {
+            break (ports, health_check, claims.operations(&added, &removed));
         }
-    }
+    };
+    let mut service = ServiceMut::of(service);
+    let mut spec = service.spec();
+    spec.health_check_node_port().set(health_check);
+    spec.ports().items().zip(ports).for_each(|(mut port, number)| port.node_port().set(number));
     Ok(extra)
 }
 
-fn key(cacher: &Cacher, number: i64) -> String {
-    format!("{}ranges/servicenodeports/{number}", cacher.root())
+/// Releases all ports of a Service in the transaction that deletes it.
+pub(super) async fn release(storage: &Storage, service: &Value) -> Result<Vec<ExtraOp>, Status> {
+    let (meta, numbers) = (meta::of(service), named_ports(Service::of(service).spec()));
+    let claims = Claims::read(storage, owner(meta.namespace(), meta.name()), &numbers).await?;
+    Ok(claims.operations(&BTreeSet::new(), &numbers))
 }
 
-/// Index in the list of ports, and node port
-fn listed(service: &Value) -> impl Iterator<Item = (usize, i64)> {
-    Service::of(service).spec().ports().iter().map(|port| port.node_port()).enumerate()
+/// The ports of one Service, while they are chosen.
+struct Choice<'a> {
+    write: &'a Write<'a>,
+    name: &'a str,
+    range: (u16, u16),
+    taken: &'a Taken,
+    /// Taken too, whatever the cache says
+    claimed: &'a BTreeSet<i64>,
+    /// Chosen so far
+    own: BTreeSet<i64>,
 }
 
-/// All node ports of a service
-pub(super) fn numbers(service: &Value) -> BTreeSet<i64> {
-    let check = [Service::of(service).spec().health_check_node_port()];
-    listed(service).map(|(_, number)| number).chain(check).filter(|number| *number != 0).collect()
+impl Choice<'_> {
+    /// The node port of each port, and that of the health check.
+    fn all(mut self, sent: ServiceSpec<'_>, old: Option<ServiceSpec<'_>>) -> Result<(Vec<i64>, i64), Status> {
+        let ports = match old {
+            _ if !is_on_nodes(sent) => sent.ports().iter().map(|port| port.node_port()).collect(),
+            None => self.of_new(sent)?,
+            Some(old) => self.of_changed(sent, &held_ports_of_list(old))?,
+        };
+        let wanted = sent.health_check_node_port();
+        let had = old.is_some_and(|old| needs_health_check_port(old) && old.health_check_node_port() != 0);
+        let health_check = match wanted {
+            _ if had || !needs_health_check_port(sent) => Ok(wanted),
+            0 => self
+                .any()
+                .ok_or_else(|| "failed to allocate a HealthCheck NodePort 0: range is full".to_owned()),
+            _ => self
+                .named(wanted)
+                .map_err(|why| format!("failed to allocate requested HealthCheck NodePort {wanted}: {why}")),
+        };
+        Ok((ports, health_check.map_err(Status::internal)?))
+    }
+
+    /// If several protocols use one port, they also share the node port, unless they name different ones.
+    fn of_new(&mut self, sent: ServiceSpec<'_>) -> Result<Vec<i64>, Status> {
+        let mut first_named = BTreeMap::new();
+        for port in sent.ports().iter().filter(|port| port.node_port() != 0) {
+            first_named.entry(port.port()).or_insert(port.node_port());
+        }
+        let (mut shared, mut numbers) = (BTreeMap::new(), Vec::new());
+        for (index, port) in sent.ports().iter().enumerate() {
+            numbers.push(match (port.node_port(), shared.get(&port.port()).copied()) {
+                (0, _) if !needs_node_ports(sent) => 0,
+                (wanted, Some(twin)) if wanted == 0 || wanted == twin => twin,
+                (wanted, Some(_)) => self.for_port(index, wanted)?,
+                (_, None) => {
+                    let number = self.for_port(index, first_named.get(&port.port()).copied().unwrap_or(0))?;
+                    shared.insert(port.port(), number);
+                    number
+                }
+            });
+        }
+        Ok(numbers)
+    }
+
+    fn of_changed(&mut self, sent: ServiceSpec<'_>, had: &BTreeSet<i64>) -> Result<Vec<i64>, Status> {
+        let (mut seen, mut numbers) = (BTreeSet::new(), Vec::new());
+        for (index, port) in sent.ports().iter().enumerate() {
+            let number = match port.node_port() {
+                0 if !needs_node_ports(sent) => 0,
+                wanted if had.contains(&wanted) || self.own.contains(&wanted) => wanted,
+                wanted => self.for_port(index, wanted)?,
+            };
+            if number != 0 && !seen.insert((port.protocol(), number)) {
+                return Err(Status::unforeseen(format!(
+                    "duplicate nodePort: {{{} {number}}}",
+                    port.protocol()
+                )));
+            }
+            numbers.push(number);
+        }
+        Ok(numbers)
+    }
+
+    /// `wanted` is 0 for any port.
+    fn for_port(&mut self, index: usize, wanted: i64) -> Result<i64, Status> {
+        if wanted == 0 {
+            return self
+                .any()
+                .ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"));
+        }
+        self.named(wanted).map_err(|why| {
+            let field = format!("spec.ports[{index}].nodePort");
+            let error = FieldError::invalid(&Path::new(&field), wanted, why);
+            Status::invalid(group_kind(self.write.resource), self.name, &[error])
+        })
+    }
+
+    /// As upstream, a dry run does not check the range.
+    fn named(&mut self, number: i64) -> Result<i64, String> {
+        let (low, high) = self.range;
+        if !self.write.options.dry_run && !(i64::from(low)..=i64::from(high)).contains(&number) {
+            return Err(format!(
+                "provided port is not in the valid range. The range of valid ports is {low}-{high}"
+            ));
+        }
+        let is_taken =
+            self.claimed.contains(&number) || number.try_into().is_ok_and(|at| self.taken.contains(at));
+        if is_taken || !self.own.insert(number) {
+            return Err("provided port is already allocated".to_owned());
+        }
+        Ok(number)
+    }
+
+    fn any(&mut self) -> Option<i64> {
+        let number = if self.write.options.dry_run {
+            self.own.last().map_or(AFTER_DEFAULT_RANGE, |last| (*last).max(0)) + 1
+        } else {
+            let all = u128::from(self.range.0)..u128::from(self.range.1) + 1;
+            let size = all.end.saturating_sub(all.start);
+            let is_free = |number: u128| {
+                i64::try_from(number)
+                    .is_ok_and(|number| !self.claimed.contains(&number) && !self.own.contains(&number))
+            };
+            let mut bands = bands(all, size, (size / 32).min(128)).into_iter();
+            bands.find_map(|band| self.taken.pick(band, is_free))?.try_into().ok()?
+        };
+        self.own.insert(number);
+        Some(number)
+    }
+}
+
+/// Without the port of the health check, which no other port of the Service may take over.
+fn held_ports_of_list(spec: ServiceSpec<'_>) -> BTreeSet<i64> {
+    let mut ports = held_ports(spec);
+    ports.remove(&spec.health_check_node_port());
+    ports
+}
+
+/// The value of a Service's claims
+fn owner(namespace: &str, name: &str) -> Bytes {
+    json!({"namespace": namespace, "name": name}).to_string().into()
+}
+
+/// What the store has for some ports.
+struct Claims {
+    prefix: String,
+    owner: Bytes,
+    found: BTreeMap<i64, Stored>,
+    /// The revision at which all claims were read, if there are too many ports for a condition each
+    all_read_at: Option<i64>,
+}
+
+impl Claims {
+    async fn read(storage: &Storage, owner: Bytes, numbers: &BTreeSet<i64>) -> Result<Claims, Status> {
+        let prefix = format!("{}ranges/servicenodeports/", storage.root());
+        let (mut found, mut all_read_at) = (BTreeMap::new(), None);
+        if numbers.len() > NESTED_OPERATIONS_MAX {
+            let all = storage.list(&prefix, 0).await?;
+            let number = |key: &[u8]| std::str::from_utf8(key.get(prefix.len()..)?).ok()?.parse::<i64>().ok();
+            found.extend(all.rows.into_iter().filter_map(|(key, claim)| Some((number(&key)?, claim))));
+            all_read_at = Some(all.revision);
+        } else {
+            for number in numbers {
+                found
+                    .extend(storage.get(&format!("{prefix}{number}")).await?.0.map(|claim| (*number, claim)));
+            }
+        }
+        Ok(Claims { prefix, owner, found, all_read_at })
+    }
+
+    fn operations(self, added: &BTreeSet<i64>, removed: &BTreeSet<i64>) -> Vec<ExtraOp> {
+        let key = |number: &i64| format!("{}{number}", self.prefix);
+        let added = added.iter().filter(|number| !self.found.contains_key(number));
+        let creates = added.map(|number| ExtraOp::Create { key: key(number), value: self.owner.clone() });
+        let deletes = removed.iter().filter_map(|number| {
+            let claim = self.found.get(number).filter(|claim| claim.value == self.owner)?;
+            Some(ExtraOp::Delete { key: key(number), expected: claim.revision })
+        });
+        let operations = creates.chain(deletes).collect();
+        match self.all_read_at {
+            Some(read_at) => vec![ExtraOp::Many { prefix: self.prefix, read_at, operations }],
+            None => operations,
+        }
+    }
 }

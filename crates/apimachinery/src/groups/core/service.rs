@@ -2,21 +2,26 @@
 
 mod allocated;
 mod defaults;
+mod families;
 mod validation;
+mod warnings;
 
 use std::collections::BTreeSet;
-
-use serde_json::json;
 
 use crate::amounts::Amounts;
 use crate::checks::ip;
 use crate::defaulter::Defaulter;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
-use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{Service, ServiceAt, ServiceMut, ServiceSpec};
 use crate::views::{Cursor, ViewMut};
 use crate::{Value, names, printer};
 
+pub use families::complete_families;
+
+/// The label of an IPAddress that names who has made it, and its value for the addresses of Services.
+pub const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
+pub const ALLOCATOR: &str = "ipallocator.k8s.io";
 pub(crate) const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 pub(super) const DEFAULTS: &[Defaulter] = defaults::DEFAULTS;
 
@@ -25,8 +30,12 @@ pub(crate) struct ServiceStrategy;
 impl<'a> Strategy<'a> for ServiceStrategy {
     type Object = Service<'a>;
 
-    const OPTIONS: Options =
-        Options { name_format: names::dns1123_label, returns_deleted_object: true, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        name_format: names::dns1123_label,
+        returns_deleted_object: true,
+        update_warnings: UpdateWarnings::Always,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         column("Type", "How the service is exposed: ExternalName, ClusterIP, NodePort, or LoadBalancer."),
@@ -38,11 +47,7 @@ impl<'a> Strategy<'a> for ServiceStrategy {
     ];
 
     fn prepare_create(mut service: ServiceMut<'_>, _context: &Context<'_>) {
-        let spec = service.view().spec();
-        if !spec.cluster_ip().is_empty() && spec.cluster_ips().is_empty() {
-            let addresses = json!([spec.cluster_ip()]);
-            service.spec().cluster_ips().set_json(addresses);
-        }
+        allocated::prepare_create(service.spec());
     }
 
     fn validate(service: ServiceAt<'_>, _old: Option<Service<'_>>) {
@@ -51,10 +56,17 @@ impl<'a> Strategy<'a> for ServiceStrategy {
 
     fn prepare_update(mut service: ServiceMut<'_>, old: Service<'_>, _context: &Context<'_>) {
         allocated::prepare_update(service.spec(), old.spec());
+        if service.view().spec().type_() != "LoadBalancer" {
+            service.status().load_balancer().ingress().remove();
+        }
     }
 
     fn validate_update(service: ServiceAt<'_>, old: Service<'_>) {
         validation::update(service.spec(), old.spec());
+    }
+
+    fn warnings(service: ServiceAt<'_>) {
+        warnings::service(service);
     }
 
     fn cells(service: Service<'_>, now: Now) -> Vec<Value> {
@@ -92,13 +104,23 @@ impl Subresource<'_, Status> for ServiceStrategy {
             return points.forbidden("may only be used when `spec.type` is 'LoadBalancer'");
         }
         for point in points {
+            let mode = point.ip_mode();
             if point.ip().is_empty() {
-                point.ip_mode().forbid_if_set("may not be specified when `ip` is not set");
+                mode.forbid_if_set("may not be specified when `ip` is not set");
             } else {
                 ip::address(&point.ip());
+                if !mode.is_set() {
+                    mode.required("must be specified when `ip` is set");
+                }
+                mode.one_of_if_set(&["Proxy", "VIP"]);
             }
-            point.ip_mode().one_of(&["Proxy", "VIP"]);
             load_balancer_hostname(&point.hostname());
+        }
+    }
+
+    fn part_warnings(service: ServiceAt<'_>) {
+        for point in service.status().load_balancer().ingress() {
+            ip::warn_of_address(&point.ip().reported_at(&point));
         }
     }
 }
@@ -107,6 +129,20 @@ pub fn needs_cluster_ip(spec: ServiceSpec<'_>) -> bool {
     spec.type_() != "ExternalName"
 }
 
+/// A Service that was stored before Kubernetes 1.20 has only `clusterIP`.
+pub fn cluster_ips(spec: ServiceSpec<'_>) -> Vec<&str> {
+    match spec.cluster_ip() {
+        address if !address.is_empty() && spec.cluster_ips().is_empty() => vec![address],
+        _ => spec.cluster_ips().iter().collect(),
+    }
+}
+
+/// Whether the node ports that the Service names are reserved for it.
+pub fn is_on_nodes(spec: ServiceSpec<'_>) -> bool {
+    matches!(spec.type_(), "NodePort" | "LoadBalancer")
+}
+
+/// Whether ports without a node port get one.
 pub fn needs_node_ports(spec: ServiceSpec<'_>) -> bool {
     spec.type_() == "NodePort"
         || spec.type_() == "LoadBalancer" && spec.allocate_load_balancer_node_ports() != Some(false)
@@ -122,8 +158,7 @@ pub fn is_headless(spec: ServiceSpec<'_>) -> bool {
 }
 
 fn is_externally_accessible(spec: ServiceSpec<'_>) -> bool {
-    matches!(spec.type_(), "NodePort" | "LoadBalancer")
-        || spec.type_() == "ClusterIP" && !spec.external_ips().is_empty()
+    is_on_nodes(spec) || spec.type_() == "ClusterIP" && !spec.external_ips().is_empty()
 }
 
 /// In the status of a Service or an Ingress.

@@ -1,15 +1,21 @@
 //! IPAddress: the reservation of an address, which is its name.
 
-use crate::names;
+use crate::checks::ip;
+use crate::printer::{Column, NAME, Now, cells, column};
 use crate::strategy::{Options, Strategy};
 use crate::views::networkingv1::{IPAddress, IPAddressAt};
+use crate::views::{View, collect_errors};
+use crate::{Value, names};
 
 pub(crate) struct IPAddressStrategy;
 
 impl<'a> Strategy<'a> for IPAddressStrategy {
     type Object = IPAddress<'a>;
 
-    const OPTIONS: Options = Options { name_format: canonical_address, ..Options::DEFAULT };
+    const OPTIONS: Options =
+        Options { name_format: canonical_address, generates_no_suffix: true, ..Options::DEFAULT };
+    const COLUMNS: &'static [Column<'static>] =
+        &[NAME, column("ParentRef", "The object that has this address.")];
 
     fn validate(address: IPAddressAt<'_>, _old: Option<IPAddress<'_>>) {
         let spec = address.spec();
@@ -27,12 +33,24 @@ impl<'a> Strategy<'a> for IPAddressStrategy {
     fn validate_update(address: IPAddressAt<'_>, old: IPAddress<'_>) {
         address.spec().parent_ref().require_unchanged(old.spec().parent_ref());
     }
+
+    /// As upstream's, a row ends with the age, for which there is no column.
+    fn cells(address: IPAddress<'_>, now: Now) -> Vec<Value> {
+        let parent = address.spec().parent_ref();
+        let joined = |parts: &[&str], separator: &str| {
+            parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(separator)
+        };
+        let resource = joined(&[parent.resource(), parent.group()], ".").to_lowercase();
+        let path = joined(&[&resource, parent.namespace(), parent.name()], "/");
+        cells![
+            address.metadata().name(),
+            if parent.is_set() { path.as_str() } else { "<none>" },
+            now.age(address)
+        ]
+    }
 }
 
 fn canonical_address(name: &str) -> Vec<String> {
-    match name.parse::<std::net::IpAddr>() {
-        Ok(address) if address.to_string() == name => Vec::new(),
-        Ok(address) => vec![format!("must be in canonical form ({:?})", address.to_string())],
-        Err(_) => vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()],
-    }
+    let errors = collect_errors(&name.into(), |at| _ = ip::canonical_address(&at));
+    errors.into_iter().map(|error| error.detail).collect()
 }

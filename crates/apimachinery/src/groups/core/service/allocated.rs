@@ -1,21 +1,42 @@
-//! Updates of a Service: allocated values are kept if the client omits them, and dropped if the new type has none.
+//! Allocated values of a Service: an update keeps those that the client omits, and drops those of the old type.
 //!
 //! Source: upstream's `pkg/registry/core/service/{strategy.go,storage/storage.go}`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::json;
 
-use super::{needs_cluster_ip, needs_health_check_port, needs_node_ports};
+use super::{
+    cluster_ips, is_externally_accessible, is_on_nodes, needs_cluster_ip, needs_health_check_port,
+    needs_node_ports,
+};
 use crate::views::corev1::{ServiceSpec, ServiceSpecMut};
-use crate::views::{Fill, View, ViewMut};
+use crate::views::{View, ViewMut};
+
+pub(super) fn prepare_create(mut spec: ServiceSpecMut<'_>) {
+    let sent = spec.view();
+    if !sent.cluster_ip().is_empty() && sent.cluster_ips().is_empty() {
+        let addresses = json!([sent.cluster_ip()]);
+        spec.cluster_ips().set_json(addresses);
+    }
+    drop_idle_policy(&mut spec);
+}
 
 pub(super) fn prepare_update(mut spec: ServiceSpecMut<'_>, old: ServiceSpec<'_>) {
     for step in [keep_allocated, match_cluster_ips, drop_for_new_type] {
         let before = spec.view().json().clone();
         step(&mut spec, ServiceSpec::of(&before), old);
     }
+    drop_idle_policy(&mut spec);
 }
 
-fn node_ports(spec: ServiceSpec<'_>) -> Vec<i64> {
+/// Upstream validates this field of an ExternalName Service, and never shows it.
+fn drop_idle_policy(spec: &mut ServiceSpecMut<'_>) {
+    let is_valid = matches!(spec.view().internal_traffic_policy(), Some("Cluster" | "Local"));
+    drop_if(is_valid && !needs_cluster_ip(spec.view()), spec.internal_traffic_policy());
+}
+
+fn node_ports(spec: ServiceSpec<'_>) -> BTreeSet<i64> {
     spec.ports().iter().map(|port| port.node_port()).filter(|number| *number != 0).collect()
 }
 
@@ -23,8 +44,8 @@ fn node_ports(spec: ServiceSpec<'_>) -> Vec<i64> {
 fn keep_allocated(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: ServiceSpec<'_>) {
     if needs_cluster_ip(new) && needs_cluster_ip(old) {
         spec.cluster_ip().set_default(old.cluster_ip());
-        if new.cluster_ips().is_empty() && !old.cluster_ips().is_empty() {
-            spec.cluster_ips().copy_from(old.cluster_ips());
+        if new.cluster_ips().is_empty() && !cluster_ips(old).is_empty() {
+            spec.cluster_ips().set_json(json!(cluster_ips(old)));
         }
     }
     if needs_health_check_port(new) && needs_health_check_port(old) {
@@ -34,17 +55,18 @@ fn keep_allocated(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: Serv
         return;
     }
     let used = node_ports(new);
+    let by_name: BTreeMap<&str, i64> =
+        old.ports().iter().map(|port| (port.name(), port.node_port())).collect();
     for (mut port, sent) in spec.ports().items().zip(new.ports()) {
-        let known = old.ports().iter().rfind(|known| known.name() == sent.name());
-        if let Some(known) = known.filter(|known| !used.contains(&known.node_port())) {
-            port.node_port().set_default(known.node_port());
+        if let Some(known) = by_name.get(sent.name()).filter(|known| !used.contains(known)) {
+            port.node_port().set_default(*known);
         }
     }
 }
 
 /// The first of `clusterIPs` is `clusterIP`; a client may set only one of the fields.
 fn match_cluster_ips(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: ServiceSpec<'_>) {
-    if new.cluster_ip() != old.cluster_ip() && new.cluster_ips().is_same(old.cluster_ips()) {
+    if new.cluster_ip() != old.cluster_ip() && new.cluster_ips().iter().eq(cluster_ips(old)) {
         let address = Some(new.cluster_ip()).filter(|address| !address.is_empty());
         spec.cluster_ips().set_json(address.map(|address| json!([address])).into());
     }
@@ -52,28 +74,22 @@ fn match_cluster_ips(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: S
 
 /// Removes fields that only the old type uses, unless the client has changed them, which validation then refuses.
 fn drop_for_new_type(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: ServiceSpec<'_>) {
-    let is_same = |new: Option<&str>, old: Option<&str>| new.unwrap_or("") == old.unwrap_or("");
     if needs_cluster_ip(old) && !needs_cluster_ip(new) {
-        drop_if(new.cluster_ip() == old.cluster_ip(), spec.cluster_ip());
-        drop_if(new.cluster_ips().is_same(old.cluster_ips()), spec.cluster_ips());
+        let is_unchanged = new.cluster_ip() == old.cluster_ip() && cluster_ips(new) == cluster_ips(old);
+        drop_if(is_unchanged, spec.cluster_ip());
+        drop_if(is_unchanged, spec.cluster_ips());
         drop_if(new.ip_families().is_same(old.ip_families()), spec.ip_families());
-        drop_if(is_same(new.ip_family_policy(), old.ip_family_policy()), spec.ip_family_policy());
-        drop_if(
-            is_same(new.internal_traffic_policy(), old.internal_traffic_policy()),
-            spec.internal_traffic_policy(),
-        );
+        drop_if(new.ip_family_policy() == old.ip_family_policy(), spec.ip_family_policy());
     }
-    let on_nodes = |spec: ServiceSpec<'_>| matches!(spec.type_(), "NodePort" | "LoadBalancer");
-    if on_nodes(old) && !on_nodes(new) {
-        let known = node_ports(old);
-        let are_known = node_ports(new).iter().all(|number| known.contains(number));
+    if is_on_nodes(old) && !is_on_nodes(new) {
+        let are_known = node_ports(new).is_subset(&node_ports(old));
         spec.ports().items().for_each(|mut port| drop_if(are_known, port.node_port()));
-        if new.external_ips().is_empty() || !needs_cluster_ip(new) {
-            drop_if(
-                new.external_traffic_policy() == old.external_traffic_policy(),
-                spec.external_traffic_policy(),
-            );
-        }
+    }
+    if is_externally_accessible(old) && !is_externally_accessible(new) {
+        drop_if(
+            new.external_traffic_policy() == old.external_traffic_policy(),
+            spec.external_traffic_policy(),
+        );
     }
     if needs_health_check_port(old) && !needs_health_check_port(new) {
         drop_if(new.health_check_node_port() == old.health_check_node_port(), spec.health_check_node_port());
@@ -81,7 +97,7 @@ fn drop_for_new_type(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: S
     if old.type_() == "LoadBalancer" && new.type_() != "LoadBalancer" {
         let is_unchanged = new.allocate_load_balancer_node_ports() == old.allocate_load_balancer_node_ports();
         drop_if(is_unchanged, spec.allocate_load_balancer_node_ports());
-        drop_if(is_same(new.load_balancer_class(), old.load_balancer_class()), spec.load_balancer_class());
+        drop_if(new.load_balancer_class() == old.load_balancer_class(), spec.load_balancer_class());
     }
 }
 

@@ -32,10 +32,10 @@ fn default_ip_modes(mut service: ServiceMut<'_>) {
 }
 
 fn default_by_type(mut spec: ServiceSpecMut<'_>) {
-    if spec.view().session_affinity() != "ClientIP" {
-        spec.session_affinity_config().remove();
-    } else {
-        spec.session_affinity_config().client_ip().timeout_seconds().set_default(10_800);
+    match spec.view().session_affinity() {
+        "None" => drop(spec.session_affinity_config().remove()),
+        "ClientIP" => spec.session_affinity_config().client_ip().timeout_seconds().set_default(10_800),
+        _ => {}
     }
     if is_externally_accessible(spec.view()) {
         spec.external_traffic_policy().set_default("Cluster");

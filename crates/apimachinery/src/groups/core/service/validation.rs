@@ -5,37 +5,38 @@ use std::net::IpAddr;
 
 use serde_json::json;
 
-use super::{PROTOCOLS, is_externally_accessible, is_headless, needs_cluster_ip, needs_health_check_port};
+use super::{
+    PROTOCOLS, cluster_ips, is_externally_accessible, is_on_nodes, needs_cluster_ip, needs_health_check_port,
+};
 use crate::checks::{go, ip, labels};
+use crate::views::ListAt;
 use crate::views::corev1::{ServiceAt, ServicePort, ServiceSpec, ServiceSpecAt};
-use crate::views::{ListAt, View};
 use crate::{checks, names};
 
 const AFFINITY_S_MAX: i64 = 86_400;
+pub(super) const OLD_TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-aware-hints";
+pub(super) const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const OLD_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
 pub(super) fn service(service: ServiceAt<'_>) {
+    let [mode, old_mode] =
+        [TOPOLOGY_MODE, OLD_TOPOLOGY_MODE].map(|key| service.metadata().annotations().key(key));
+    if mode.is_set() && old_mode.is_set() && mode.text() != old_mode.text() {
+        mode.invalid(format!("must match annotations[{OLD_TOPOLOGY_MODE}] when both are specified"));
+    }
     let spec = service.spec();
     let (ports, type_) = (spec.ports(), spec.type_().text());
-    let headless = is_headless(spec.view());
+    let headless = has_no_address(spec.view());
     if ports.is_empty() && !headless && type_ != "ExternalName" {
         ports.required("");
     }
-    let addresses = spec.cluster_ips();
-    if headless && matches!(type_, "LoadBalancer" | "NodePort") {
-        let at = addresses.iter().next();
-        at.unwrap_or(spec.cluster_ip())
+    if headless && is_on_nodes(spec.view()) {
+        spec.cluster_ips()
+            .item(0)
             .invalid_as("None", format!("may not be set to 'None' for {type_} services"));
     }
     if type_ == "ExternalName" {
-        let name = spec.external_name();
-        let bare = name.text().strip_suffix('.').unwrap_or(name.text());
-        if bare.is_empty() {
-            name.required("");
-        }
-        if !bare.is_empty() {
-            name.format_of(bare, names::dns1123_subdomain);
-        }
+        external_name(spec);
     }
     ports_of(ports);
     labels::labels(spec.selector());
@@ -52,6 +53,24 @@ pub(super) fn service(service: ServiceAt<'_>) {
     unique_ports(ports, type_);
     load_balancer(service);
     traffic_policies(spec);
+}
+
+/// A Service that becomes dual-stack gets its second address even if the client has set the first to `None`.
+fn has_no_address(spec: ServiceSpec<'_>) -> bool {
+    cluster_ips(spec) == ["None"]
+}
+
+fn external_name(spec: ServiceSpecAt<'_>) {
+    const WHY: &str = "may not be set for ExternalName services";
+    for list in [spec.cluster_ips(), spec.ip_families()].iter().filter(|list| !list.is_empty()) {
+        list.forbidden(WHY);
+    }
+    spec.ip_family_policy().forbid_if_set(WHY);
+    let name = spec.external_name();
+    match name.text().strip_suffix('.').unwrap_or(name.text()) {
+        "" => name.required(""),
+        bare => name.format_of(bare, names::dns1123_subdomain),
+    }
 }
 
 fn ports_of(ports: ListAt<'_, ServicePort<'_>>) {
@@ -71,7 +90,7 @@ fn ports_of(ports: ListAt<'_, ServicePort<'_>>) {
         checks::port_number(&port.port());
         port.protocol().require_one_of(PROTOCOLS);
         checks::port_number_or_name(port.target_port());
-        port.app_protocol().format(names::qualified_name);
+        port.app_protocol().format_if_set(names::qualified_name);
     }
 }
 
@@ -94,61 +113,44 @@ fn unique_ports(ports: ListAt<'_, ServicePort<'_>>, type_: &str) {
 }
 
 fn session_affinity(spec: ServiceSpecAt<'_>) {
-    let (affinity, config) = (spec.session_affinity(), spec.session_affinity_config());
+    let affinity = spec.session_affinity();
     affinity.require_one_of(&["ClientIP", "None"]);
-    match affinity.text() {
-        "ClientIP" => {
-            let client = config.client_ip();
-            let timeout = client.timeout_seconds();
-            for part in [*config, *client, *timeout] {
-                if !part.is_set() {
-                    part.required("when session affinity type is ClientIP");
-                    return;
-                }
-            }
-            if !(1..=AFFINITY_S_MAX).contains(&timeout.int()) {
-                timeout.invalid(format!("must be greater than 0 and less than {AFFINITY_S_MAX}"));
-            }
-        }
-        "None" if config.is_set() => config.forbidden("must not be set when session affinity is None"),
-        _ => {}
+    let timeout = spec.session_affinity_config().client_ip().timeout_seconds();
+    if affinity.text() == "ClientIP" && !(1..=AFFINITY_S_MAX).contains(&timeout.int()) {
+        timeout.invalid(format!("must be greater than 0 and less than {AFFINITY_S_MAX}"));
     }
 }
 
 /// Checks the cluster IPs and their IP families.
-fn ip_families(spec: ServiceSpecAt<'_>) {
+pub(super) fn ip_families(spec: ServiceSpecAt<'_>) {
     let (address, addresses) = (spec.cluster_ip(), spec.cluster_ips());
     let (given, policy) = (spec.ip_families(), spec.ip_family_policy());
-    if addresses.is_set() && addresses.view().first() != Some(address.text()) {
-        let why = if address.is_empty() {
-            "must be empty when `clusterIP` is not specified"
-        } else {
-            "first value must match `clusterIP`"
-        };
-        addresses.invalid(why);
+    match addresses.view().first() {
+        Some(_) if address.is_empty() => addresses.invalid("must be empty when `clusterIP` is not specified"),
+        Some(first) if first != address.text() => addresses.invalid("first value must match `clusterIP`"),
+        _ => {}
     }
     let mut seen = BTreeSet::new();
     for family in given {
-        family.one_of(&["IPv4", "IPv6"]);
+        family.one_of_even_empty(&["IPv4", "IPv6"]);
         if !seen.insert(family.text()) {
             family.duplicate();
         }
     }
-    policy.one_of(&["PreferDualStack", "RequireDualStack", "SingleStack"]);
-    if addresses.texts().next() == Some("None") {
-        if addresses.len() > 1 {
-            addresses.invalid("'None' must be the first and only value");
-        }
-        return;
+    policy.one_of_if_set(&["PreferDualStack", "RequireDualStack", "SingleStack"]);
+    let headless = addresses.view().first() == Some("None");
+    if headless && addresses.len() > 1 {
+        addresses.invalid("'None' must be the first and only value");
     }
-    let found: Vec<IpAddr> = addresses.iter().filter_map(|address| ip::address(&address)).collect();
+    let named = addresses.iter().skip(headless.into());
+    let found: Vec<IpAddr> = named.filter_map(|address| ip::address(&address)).collect();
     if addresses.len() > 2 {
         addresses.invalid("may only hold up to 2 values");
     }
     if found.len() != addresses.len() {
         return;
     }
-    if !ip::one_of_each_family(&found) {
+    if found.len() > 1 && found.iter().all(|address| address.is_ipv4() == found[0].is_ipv4()) {
         addresses.invalid("may specify no more than one IP for each IP family");
     }
     for (index, ((address, found), family)) in addresses.iter().zip(&found).zip(given.texts()).enumerate() {
@@ -180,7 +182,7 @@ fn load_balancer(service: ServiceAt<'_>) {
         }
     }
     if balanced {
-        spec.load_balancer_class().format(names::qualified_name);
+        spec.load_balancer_class().format_if_set(names::qualified_name);
     } else {
         spec.allocate_load_balancer_node_ports().forbid_if_set(ONLY);
         spec.load_balancer_class().forbid_if_set(ONLY);
@@ -195,29 +197,30 @@ fn traffic_policies(spec: ServiceSpecAt<'_>) {
         policy.invalid("may only be set for externally-accessible services");
     }
     let port = spec.health_check_node_port();
-    if needs_health_check_port(spec.view()) {
-        port.between(0, 65_535);
+    if port.int() != 0 && needs_health_check_port(spec.view()) {
+        checks::port_number(&port);
     } else if port.int() != 0 {
         port.invalid("may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'");
     }
-    spec.internal_traffic_policy().one_of(&["Cluster", "Local"]);
-    spec.traffic_distribution().one_of(&["PreferClose", "PreferSameZone", "PreferSameNode"]);
+    spec.internal_traffic_policy().one_of_if_set(&["Cluster", "Local"]);
+    spec.traffic_distribution().one_of_if_set(&["PreferClose", "PreferSameZone", "PreferSameNode"]);
 }
 
+/// Whether the second address and family may come or go is decided before (families.rs).
 pub(super) fn update(spec: ServiceSpecAt<'_>, old: ServiceSpec<'_>) {
     const WHY: &str = "may not change once set";
     let new = spec.view();
     if needs_cluster_ip(new) && needs_cluster_ip(old) {
-        if !old.cluster_ip().is_empty() && new.cluster_ip() != old.cluster_ip() {
-            let addresses = spec.cluster_ips();
-            let shown = if addresses.is_set() { addresses.json().clone() } else { json!([new.cluster_ip()]) };
-            addresses.iter().next().map_or(*addresses, |first| *first).invalid_as(shown, WHY);
+        let addresses = spec.cluster_ips();
+        for (address, _) in addresses.iter().zip(cluster_ips(old)).filter(|(new, old)| new.text() != *old) {
+            address.invalid_as(json!(cluster_ips(new)), WHY);
         }
-        let families = new.ip_families().option().zip(old.ip_families().option());
-        if families.is_some_and(|(new, old)| new.first() != old.first())
-            && is_headless(old) == is_headless(new)
-        {
-            spec.ip_families().invalid(WHY);
+        let families = spec.ip_families();
+        let is_changed = families.texts().zip(old.ip_families()).any(|(new, old)| new != old);
+        if is_changed && !has_no_address(old) && !has_no_address(new) {
+            // Upstream shows the addresses if the number of families changes.
+            let shown = if families.len() == old.ip_families().len() { families } else { addresses };
+            families.item(0).invalid_as(shown.json().clone(), WHY);
         }
     }
     let stays_balanced = new.type_() == "LoadBalancer" && old.type_() == "LoadBalancer";
