@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
+use apimachinery::cidr::ServiceRanges;
 use clap::{Args, Parser, Subcommand};
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
@@ -101,6 +102,9 @@ pub(crate) struct Up {
     /// Simulated nodes: they keep their Lease and move pods to Running [default: as in the last start, at first 0]
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=5000))]
     pub(crate) nodes: Option<u16>,
+    /// Addresses of Services: a CIDR, or one of each IP family [default: as in the last start, at first 10.0.0.0/16]
+    #[arg(long, value_name = "CIDRS")]
+    pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
@@ -143,6 +147,9 @@ pub(crate) struct LocalCluster {
     /// Simulated nodes [default: as in the last start, at first 0]
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=5000))]
     pub(crate) nodes: Option<u16>,
+    /// Addresses of Services: a CIDR, or one of each IP family [default: as in the last start, at first 10.0.0.0/16]
+    #[arg(long, value_name = "CIDRS")]
+    pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
@@ -234,6 +241,8 @@ pub(crate) struct Member {
     pub(crate) initial_cluster: String,
     #[arg(long, default_value_t = 0)]
     pub(crate) nodes: u16,
+    #[arg(long, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
+    pub(crate) service_cluster_ip_range: ServiceRanges,
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
 }

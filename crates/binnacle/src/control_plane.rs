@@ -67,8 +67,17 @@ async fn run(
 ) -> anyhow::Result<()> {
     let Context { dir, is_temporary, stop, started } = context;
     let (api, store, peer) = (ANY_PORT, ANY_PORT, ANY_PORT);
-    let mut options =
-        Up { dir, nodes, controllers, api, store, peer, tls_san: Vec::new(), status_page: None };
+    let mut options = Up {
+        dir,
+        nodes,
+        service_cluster_ip_range: None,
+        controllers,
+        api,
+        store,
+        peer,
+        tls_san: Vec::new(),
+        status_page: None,
+    };
     let (_folder, kubeconfig, member) = up::start(&mut options, !is_temporary, stop).await?;
     let (api_url, store_url) = (format!("https://{}", options.api), format!("http://{}", options.store));
     // Fails only if the start was given up, which also stops the member.

@@ -17,9 +17,14 @@ use std::io::{Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use apimachinery::cidr::ServiceRanges;
 use serde::{Deserialize, Serialize};
 
 use crate::shell::{program, quoted_path};
+
+const SERVICE_RANGE: &str = "10.0.0.0/16";
+/// Of a folder that has data and remembers no range.
+pub(crate) const EARLIER_SERVICE_RANGE: &str = "10.0.0.0/24";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
@@ -39,6 +44,25 @@ pub(crate) struct Settings {
     pub(crate) members: u8,
     /// Peer ports of the members. They cannot change after the first start.
     pub(crate) peer_ports: Vec<u16>,
+    /// As `--service-cluster-ip-range`; empty in a new folder, and in one of an earlier release.
+    service_ranges: String,
+}
+
+impl Settings {
+    /// Remembers the ranges of the flag, or the default of the folder at `path`, and returns them.
+    pub(crate) fn choose_service_ranges(
+        &mut self,
+        flag: Option<&ServiceRanges>,
+        path: &Path,
+    ) -> Result<ServiceRanges> {
+        if let Some(flag) = flag {
+            self.service_ranges = flag.to_string();
+        } else if self.service_ranges.is_empty() {
+            let has_data = has_single_member(path) || members_in(path) > 0;
+            self.service_ranges = if has_data { EARLIER_SERVICE_RANGE } else { SERVICE_RANGE }.to_owned();
+        }
+        self.service_ranges.parse().context("settings.json is damaged; give --service-cluster-ip-range again")
+    }
 }
 
 /// A data folder that this process has locked.
@@ -135,7 +159,7 @@ pub(crate) fn settings(path: &Path) -> Result<Settings> {
 
 fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
     let has = |name: &str| path.join(name).exists();
-    let (single, members) = (has("data") || has("member"), members_in(path));
+    let (single, members) = (has_single_member(path), members_in(path));
     let dir = quoted_path(path);
     match layout {
         Layout::Single if members > 0 => bail!(
@@ -154,6 +178,10 @@ fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
         ),
         Layout::Single | Layout::Cluster => Ok(()),
     }
+}
+
+fn has_single_member(path: &Path) -> bool {
+    path.join("data").exists() || path.join("member").exists()
 }
 
 /// Number of members: the highest one with data in the folder.
@@ -210,9 +238,31 @@ mod tests {
         fs::create_dir_all(dir.path().join("m5/data")).unwrap();
         assert_eq!(settings(dir.path()).unwrap(), Settings { members: 5, ..Settings::default() });
         let folder = claim(dir.path(), Layout::Cluster).unwrap();
-        let new = Settings { nodes: 3, members: 5, peer_ports: vec![1, 2] };
+        let new = Settings {
+            nodes: 3,
+            members: 5,
+            peer_ports: vec![1, 2],
+            service_ranges: "fd00::/108".to_owned(),
+        };
         folder.remember(&new).unwrap();
         assert_eq!(settings(dir.path()).unwrap(), new);
+    }
+
+    #[test]
+    fn a_folder_keeps_its_range_of_services() {
+        let dir = tempfile::tempdir().unwrap();
+        let choose = |settings: &mut Settings, flag: Option<&str>| {
+            let flag = flag.map(|text| text.parse().unwrap());
+            settings.choose_service_ranges(flag.as_ref(), dir.path()).unwrap().to_string()
+        };
+        let mut new = Settings::default();
+        assert_eq!(choose(&mut new, None), "10.0.0.0/16");
+        fs::create_dir(dir.path().join("data")).unwrap();
+        assert_eq!(choose(&mut new, None), "10.0.0.0/16");
+        let mut earlier = Settings::default();
+        assert_eq!(choose(&mut earlier, None), "10.0.0.0/24");
+        choose(&mut earlier, Some("10.0.0.0/24,fd00::/108"));
+        assert_eq!(choose(&mut earlier, None), "10.0.0.0/24,fd00::/108");
     }
 
     #[test]

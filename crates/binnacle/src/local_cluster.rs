@@ -11,6 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use apimachinery::cidr::ServiceRanges;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
@@ -61,6 +62,8 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let mut ports = Ports::new(&options, settings.members, peer_ports, !is_new)?;
     let (folder, reserved) = Folder::claim(&options.dir, Layout::Cluster, || ports.reserve())?;
     settings.nodes = options.nodes.unwrap_or(settings.nodes);
+    let service_ranges =
+        settings.choose_service_ranges(options.service_cluster_ip_range.as_ref(), folder.path())?;
     settings.peer_ports = ports.0[2].addresses.iter().map(SocketAddr::port).collect();
     folder.remember(&settings)?;
     let plans = ports.plans(folder.path());
@@ -81,6 +84,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
             .collect::<Vec<_>>()
             .join(","),
         nodes: settings.nodes,
+        service_ranges,
         controllers: options.controllers.clone(),
     };
     drop(reserved); // releases the ports, on which the members listen next
@@ -188,6 +192,7 @@ struct Launcher {
     pki_dir: PathBuf,
     initial_cluster: String,
     nodes: u16,
+    service_ranges: ServiceRanges,
     controllers: controllers::Selection,
 }
 
@@ -219,6 +224,7 @@ impl Launcher {
             .args(["--peer", &plan.peer.to_string()])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--nodes", &self.nodes.to_string()])
+            .args(["--service-cluster-ip-range", &self.service_ranges.to_string()])
             .arg(format!("--controllers={}", self.controllers))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

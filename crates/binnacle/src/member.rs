@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use apimachinery::cidr::ServiceRanges;
 use kubeclient::{Client, Cluster, Credentials, KubeConfig, Transport};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -44,6 +45,7 @@ pub(crate) struct Plan {
     /// Name and peer URL of each member.
     pub(crate) initial_cluster: Vec<(String, String)>,
     pub(crate) simulated_nodes: u16,
+    pub(crate) service_ranges: ServiceRanges,
     pub(crate) controllers: controllers::Selection,
     /// More names and addresses for the API server's certificate.
     pub(crate) server_names: Vec<String>,
@@ -78,6 +80,7 @@ pub(crate) async fn run(options: Member) -> Result<()> {
         peer: options.peer,
         initial_cluster,
         simulated_nodes: options.nodes,
+        service_ranges: options.service_cluster_ip_range,
         controllers: options.controllers,
         server_names: Vec::new(),
         is_durable: true,
@@ -328,9 +331,10 @@ fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {
     let mut names = ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"]
         .map(str::to_owned)
         .to_vec();
-    let service: IpAddr = [10, 0, 0, 1].into();
     let loopback: IpAddr = [127, 0, 0, 1].into();
-    let mut addresses = vec![loopback, IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), service];
+    let mut addresses = vec![loopback, IpAddr::V6(std::net::Ipv6Addr::LOCALHOST)];
+    // The Service `kubernetes` keeps its address if the order of the families changes.
+    addresses.extend(plan.service_ranges.all().iter().map(|range| range.address(1)));
     if !plan.api.ip().is_loopback() {
         names.extend(machine_name()); // other machines may connect by host name
     }
@@ -392,6 +396,7 @@ fn apiserver_config(plan: &Plan, pki: &Pki, log_dir: &Path) -> Result<apiserver:
         // Names of nodes are often unknown to DNS.
         kubelet_preferred_address_types: texts(&["InternalIP", "ExternalIP", "Hostname"]),
         bootstrap_token_auth: true,
+        service_cluster_ip_range: plan.service_ranges.to_string(),
         service_account_signing_key_file: Some(pki.service_account_key()?),
         service_account_issuers: vec![SERVICE_ACCOUNT_ISSUER.to_owned()],
         audit: apiserver::AuditConfig {

@@ -51,6 +51,8 @@ pub(crate) async fn start(
     let (folder, reserved) = Folder::claim(&dir, Layout::Single, || reserve(options))?;
     let mut settings = folder::settings(folder.path())?;
     settings.nodes = options.nodes.unwrap_or(settings.nodes);
+    let service_ranges =
+        settings.choose_service_ranges(options.service_cluster_ip_range.as_ref(), folder.path())?;
     folder.remember(&settings)?;
     let pki = Pki::open_or_create(&folder.path().join("pki"))?;
     let admin = member::issue_admin(&pki)?;
@@ -65,6 +67,7 @@ pub(crate) async fn start(
         peer: options.peer,
         initial_cluster: vec![("m1".to_owned(), format!("http://{}", options.peer))],
         simulated_nodes: settings.nodes,
+        service_ranges,
         controllers: options.controllers.clone(),
         server_names: options.tls_san.clone(),
         is_durable,

@@ -9,7 +9,8 @@ use apimachinery::views::corev1::{Node, NodeMut, Pod};
 use reconciler::prelude::*;
 use serde_json::json;
 
-use crate::nodes::{addresses, has_failed, node_conditions, number};
+use crate::addresses::Addresses;
+use crate::nodes::{has_failed, node_conditions, number};
 use crate::pod_status::{self, Update};
 
 /// Keys are nodes.
@@ -50,31 +51,29 @@ fn plan_node(count: u16, context: &Context<'_>, key: &Key) -> Plan {
         NodeMut::of(&mut ready).status().conditions().set_json(json!(node_conditions(context.now)));
         plan.push(Action::status(Kind::Node, ready));
     }
-    let (host_ip, prefix) = addresses(number);
+    let addresses = Addresses::of(node, number);
     let pods: Vec<_> = context.cache.pods_on(&key.name).collect();
     let running = pods.iter().filter(|pod| !pod.is_finished());
     let mut taken: BTreeSet<String> = running.map(|pod| pod.status().pod_ip().to_owned()).collect();
     for pod in pods {
-        let pod_ip = match pod.status().pod_ip() {
-            "" => free_address(&prefix, &taken).unwrap_or_else(|| host_ip.clone()),
-            known => known.to_owned(),
+        let pod_ips = match pod.status().pod_ip() {
+            "" if !pod.is_finished() => {
+                addresses.for_pod(|address| taken.contains(address)).unwrap_or_else(|| addresses.own.clone())
+            }
+            _ => pod.status().pod_ips().iter().map(|known| known.ip().to_owned()).collect(),
         };
-        let step = pod_status::next(pod, &host_ip, &pod_ip, context.now);
+        let step = pod_status::next(pod, &addresses.own, &pod_ips, context.now);
         if let Some(seconds) = step.wake_s {
             plan.wake_in_s(seconds);
         }
         match step.update {
             Update::None => {}
             Update::Status(status) => {
-                taken.insert(pod_ip);
+                taken.extend(pod_ips);
                 plan.set_status(pod, status);
             }
             Update::Gone => plan.push(Action::force_delete(pod)),
         }
     }
     plan
-}
-
-fn free_address(prefix: &str, taken: &BTreeSet<String>) -> Option<String> {
-    (2..=254).map(|host| format!("{prefix}{host}")).find(|address| !taken.contains(address))
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: only the holder of the Lease `kube-node-lease/simulated-nodes` simulates them.
 
+mod addresses;
 mod kubelet;
 mod nodes;
 mod pod_status;

@@ -5,13 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::views::corev1::Node;
+use apimachinery::views::corev1::{Node, NodeMut};
 use apimachinery::{Value, meta, time};
 use futures_util::stream::{self, StreamExt as _};
 use kubeclient::{Client, Error, Patch};
 use reconciler::prelude::*;
 use serde_json::json;
 use tracing::warn;
+
+use crate::addresses::{Addresses, ServiceNetwork};
 
 /// An annotation of a node, or the key of a taint, that makes a simulated node fail until it is removed.
 const FAILED: &str = "simulation.binnacle.dev/failed";
@@ -65,7 +67,15 @@ impl Controller for Heartbeats {
 
 /// Ends when all nodes are registered.
 pub(crate) async fn register_all(client: Client, count: u16) {
-    let work: Vec<_> = (1..=count).map(|number| register_with_retries(client.clone(), number)).collect();
+    let services = loop {
+        match ServiceNetwork::read(&client).await {
+            Ok(services) => break services,
+            Err(error) => warn!(%error, "failed to list the ServiceCIDRs, retrying"),
+        }
+        tokio::time::sleep(RETRY).await;
+    };
+    let register = |number| register_with_retries(client.clone(), number, services.addresses(number));
+    let work: Vec<_> = (1..=count).map(register).collect();
     stream::iter(work).buffer_unordered(REQUESTS_AT_ONCE).collect::<()>().await;
 }
 
@@ -92,12 +102,6 @@ pub(crate) fn has_failed(node: Node<'_>) -> bool {
     annotated || node.spec().taints().iter().any(|taint| taint.key() == FAILED)
 }
 
-/// The address of a node, and the prefix of its pods' addresses.
-pub(crate) fn addresses(number: u16) -> (String, String) {
-    let [high, low] = number.to_be_bytes();
-    (format!("10.0.{high}.{low}"), format!("10.{}.{low}.", 64 + u16::from(high)))
-}
-
 pub(crate) fn node_conditions(now: Now) -> Vec<Value> {
     let rows = [
         ("MemoryPressure", "False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
@@ -112,17 +116,18 @@ pub(crate) fn node_conditions(now: Now) -> Vec<Value> {
     rows.map(row).to_vec()
 }
 
-async fn register_with_retries(client: Client, number: u16) {
-    while let Err(error) = register(&client, number).await {
+async fn register_with_retries(client: Client, number: u16, addresses: Addresses) {
+    while let Err(error) = register(&client, number, &addresses).await {
         warn!(node = name(number), %error, "failed to register a simulated node, retrying");
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn register(client: &Client, number: u16) -> Result<(), Error> {
+async fn register(client: &Client, number: u16, addresses: &Addresses) -> Result<(), Error> {
     let (name, now) = (name(number), now());
-    let (address, pods) = addresses(number);
-    let range = format!("{pods}0/24");
+    let ranges: Vec<String> = addresses.of_pods.iter().map(ToString::to_string).collect();
+    let own = addresses.own.iter().map(|address| json!({"type": "InternalIP", "address": address}));
+    let own: Value = own.chain([json!({"type": "Hostname", "address": name})]).collect();
     let amounts = json!({"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"});
     let node = json!({
         "apiVersion": "v1",
@@ -130,13 +135,13 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
         "metadata": {"name": name, "annotations": {CONTROLLER_ATTACHES: "true"}, "labels": {
             "kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64",
             "beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64"}},
-        "spec": {"podCIDR": range, "podCIDRs": [range]},
+        "spec": {"podCIDR": ranges.first(), "podCIDRs": ranges},
         "status": {
             "capacity": amounts,
             "allocatable": amounts,
             "conditions": node_conditions(now),
             "declaredFeatures": FEATURES,
-            "addresses": [{"type": "InternalIP", "address": address}, {"type": "Hostname", "address": name}],
+            "addresses": own,
             "nodeInfo": {"architecture": "amd64", "operatingSystem": "linux", "bootID": "", "machineID": "",
                 "systemUUID": "", "kernelVersion": "", "osImage": "simulated", "kubeProxyVersion": "",
                 "containerRuntimeVersion": "simulated://1", "kubeletVersion": kubelet_version()},
@@ -160,9 +165,11 @@ async fn register(client: &Client, number: u16) -> Result<(), Error> {
             || known.status().addresses().len() < 2
             || known.status().declared_features().len() < FEATURES.len()
         {
-            nodes
-                .patch_status(&name, &Patch::Merge(json!({"status": Node::of(&node).status().json()})))
-                .await?;
+            let mut patch = json!({"status": Node::of(&node).status().json()});
+            if known.status().addresses().len() >= 2 {
+                NodeMut::of(&mut patch).status().addresses().remove();
+            }
+            nodes.patch_status(&name, &Patch::Merge(patch)).await?;
         }
         renew(client, known).await?;
     }
@@ -218,12 +225,6 @@ fn now() -> Now {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn nodes_and_their_pods_have_addresses_of_their_own() {
-        assert_eq!(addresses(3), ("10.0.0.3".to_owned(), "10.64.3.".to_owned()));
-        assert_eq!(addresses(300), ("10.0.1.44".to_owned(), "10.65.44.".to_owned()));
-    }
 
     #[test]
     fn a_node_fails_on_request() {

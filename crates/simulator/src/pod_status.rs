@@ -72,20 +72,22 @@ fn is_session(pod: Pod<'_>) -> bool {
         && pod.spec().containers().iter().any(|container| container.stdin_once())
 }
 
-pub(crate) fn next(pod: Pod<'_>, host_ip: &str, pod_ip: &str, now: Now) -> Step {
+/// Of the addresses there is one for each IP family.
+pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: Now) -> Step {
     if pod.is_terminating() {
         return stop(pod, now).into();
     }
     if pod.is_finished() {
         return Update::None.into();
     }
+    let pod_ips = if pod.spec().host_network() { host_ips } else { pod_ips };
     if pod.status().start_time().text().is_empty() {
         let mut status = pod.status().json().clone();
         PodStatusMut::of(&mut status).start_time().set(now.text());
-        PodStatusMut::of(&mut status).host_ip().set(host_ip);
-        PodStatusMut::of(&mut status).host_ips().set_json(json!([{"ip": host_ip}]));
+        PodStatusMut::of(&mut status).host_ip().set_json(json!(host_ips.first()));
+        PodStatusMut::of(&mut status).host_ips().set_json(ip_list(host_ips));
         if setting(pod, START_SECONDS).is_none_or(|seconds| seconds <= 0) {
-            return run(pod, status, pod_ip, now);
+            return run(pod, status, pod_ips, now);
         }
         let state = json!({"waiting": {"reason": "ContainerCreating"}});
         let waiting =
@@ -102,21 +104,20 @@ pub(crate) fn next(pod: Pod<'_>, host_ip: &str, pod_ip: &str, now: Now) -> Step 
         if left_s > 0 {
             return Step { update: Update::None, wake_s: Some(left_s) };
         }
-        return run(pod, pod.status().json().clone(), pod_ip, now);
+        return run(pod, pod.status().json().clone(), pod_ips, now);
     }
     update_containers(pod, now)
 }
 
+fn ip_list(addresses: &[String]) -> Value {
+    addresses.iter().map(|address| json!({"ip": address})).collect()
+}
+
 /// The status after all containers have started.
-fn run(pod: Pod<'_>, mut status: Value, pod_ip: &str, now: Now) -> Step {
-    let ip = if pod.spec().host_network() {
-        PodStatus::of(&status).host_ip().to_owned()
-    } else {
-        pod_ip.to_owned()
-    };
+fn run(pod: Pod<'_>, mut status: Value, pod_ips: &[String], now: Now) -> Step {
     PodStatusMut::of(&mut status).phase().set("Running");
-    PodStatusMut::of(&mut status).pod_ip().set(&ip);
-    PodStatusMut::of(&mut status).pod_ips().set_json(json!([{"ip": ip}]));
+    PodStatusMut::of(&mut status).pod_ip().set_json(json!(pod_ips.first()));
+    PodStatusMut::of(&mut status).pod_ips().set_json(ip_list(pod_ips));
     let running = json!({"running": {"startedAt": now.text()}});
     let done = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now.text(), "finishedAt": now.text()}});
     let mut init = Vec::new();
@@ -331,7 +332,7 @@ mod tests {
         let mut now = Now::default();
         let mut shown = Vec::new();
         for _ in 0..10 {
-            let step = next(Pod::of(&pod), "10.0.0.1", "10.64.1.2", now);
+            let step = next(Pod::of(&pod), &["10.0.0.1".to_owned()], &["10.64.1.2".to_owned()], now);
             match step.update {
                 Update::Status(status) if !Pod::of(&pod).has_status(&status) => {
                     pod["status"] = status;
@@ -417,8 +418,13 @@ mod tests {
 
     #[test]
     fn a_running_pod_shows_what_kubelets_show() {
-        let Update::Status(status) =
-            next(Pod::of(&pod("Always", &[])), "10.0.0.1", "10.64.1.2", Now::default()).update
+        let Update::Status(status) = next(
+            Pod::of(&pod("Always", &[])),
+            &["10.0.0.1".to_owned()],
+            &["10.64.1.2".to_owned()],
+            Now::default(),
+        )
+        .update
         else {
             panic!("no status")
         };

@@ -118,9 +118,12 @@ fn plan_selected(context: &Context<'_>, key: &Key) -> Plan {
             }
         }
     }
-    if groups.is_empty() {
-        let family = if families.first() == Some(&"IPv6") { "IPv6" } else { "IPv4" };
-        groups.push(Group { family, ports: Vec::new(), endpoints: BTreeMap::new() });
+    // Each family of the Service has a slice, even an empty one.
+    for family in ["IPv4", "IPv6"] {
+        let is_wanted = families.contains(&family) || groups.is_empty() && families.is_empty();
+        if is_wanted && !groups.iter().any(|group| group.family == family) {
+            groups.push(Group { family, ports: Vec::new(), endpoints: BTreeMap::new() });
+        }
     }
     let mut slices = Slices {
         service: &key.name,

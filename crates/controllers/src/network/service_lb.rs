@@ -2,11 +2,12 @@
 //! `helm install --wait` end. Nothing listens at these addresses.
 //!
 //! Invariants: a Service with an address from another controller is not changed, nor is any Service of a cluster
-//! without simulated nodes, because load balancers are provided by a cloud's controllers. The address is derived from
-//! the cluster IP, so it is unique.
+//! without simulated nodes, because load balancers are provided by a cloud's controllers. Each cluster IP gives one
+//! address, which differs from those of other private ranges.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use apimachinery::groups::core::service::cluster_ips;
 use apimachinery::views::corev1::{Node, Service, ServiceStatusMut};
 use reconciler::prelude::*;
 use serde_json::json;
@@ -14,6 +15,8 @@ use serde_json::json;
 /// Addresses for network tests (RFC 2544, RFC 5180), which are not routed.
 const PREFIX_V4: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 const MASK_V4: u32 = 0x1_ffff;
+/// For cluster IPs outside 10.0.0.0/15: reserved (RFC 1112), and not routed either.
+const WIDE_PREFIX_V4: u32 = 0xf000_0000;
 const PREFIX_V6: u128 = 0x2001_0002 << 96;
 const MASK_V6: u128 = (1 << 80) - 1;
 
@@ -40,8 +43,15 @@ fn is_balanced(service: Service<'_>) -> bool {
 
 fn address(cluster_ip: &str) -> Option<IpAddr> {
     Some(match cluster_ip.parse::<IpAddr>().ok()? {
-        IpAddr::V4(ip) => Ipv4Addr::from(PREFIX_V4 | (u32::from(ip) & MASK_V4)).into(),
-        IpAddr::V6(ip) => Ipv6Addr::from(PREFIX_V6 | (u128::from(ip) & MASK_V6)).into(),
+        IpAddr::V4(ip) if u32::from(ip) & !MASK_V4 == u32::from_be_bytes([10, 0, 0, 0]) => {
+            Ipv4Addr::from(PREFIX_V4 | (u32::from(ip) & MASK_V4)).into()
+        }
+        IpAddr::V4(ip) => Ipv4Addr::from(WIDE_PREFIX_V4 | u32::from(ip)).into(),
+        IpAddr::V6(ip) => {
+            // The bits that the prefix replaces are folded into the others.
+            let bits = u128::from(ip);
+            Ipv6Addr::from(PREFIX_V6 | ((bits ^ (bits >> 80 << 32)) & MASK_V6)).into()
+        }
     })
 }
 
@@ -49,15 +59,18 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let mut plan = Plan::default();
     let cache = context.cache;
     let Some(service) = cache.get::<Service>(&key.namespace, &key.name) else { return plan };
-    let Some(address) = address(service.spec().cluster_ip()) else { return plan };
+    let addresses = cluster_ips(service.spec()).into_iter().filter_map(address);
+    let addresses: Vec<String> = addresses.map(|address| address.to_string()).collect();
+    let Some(first) = addresses.first() else { return plan };
     let ingress = service.status().load_balancer().ingress();
-    let has_ours = ingress.iter().any(|ingress| ingress.ip() == address.to_string());
+    let has_ours = ingress.iter().any(|ingress| ingress.ip() == first);
     let mut status = service.status().json().clone();
     if is_balanced(service) && !service.is_terminating() {
-        if ingress.is_empty() && cache.all::<Node>().any(simulator::is_simulated) {
-            ServiceStatusMut::of(&mut status)
-                .load_balancer()
-                .set_json(json!({"ingress": [{"ip": address.to_string(), "ipMode": "VIP"}]}));
+        // A Service may gain or lose its second family.
+        let is_outdated = ingress.is_empty() || has_ours && ingress.len() != addresses.len();
+        if is_outdated && cache.all::<Node>().any(simulator::is_simulated) {
+            let points = addresses.iter().map(|address| json!({"ip": address, "ipMode": "VIP"}));
+            ServiceStatusMut::of(&mut status).load_balancer().ingress().set_json(points.collect());
             plan.set_status(service, status);
             plan.push(Action::event(service, "EnsuredLoadBalancer", "Ensured load balancer".to_owned()));
         }
@@ -88,6 +101,23 @@ mod tests {
             let found = cluster.get::<Service>("web").status().load_balancer().ingress().first();
             assert_eq!(found.map_or("", |found| found.ip()), expected, "{nodes} {class}");
         }
+    }
+
+    #[test]
+    fn each_cluster_ip_gives_an_address_of_its_own() {
+        let mut cluster = TestCluster::new(1);
+        cluster.create(Kind::Service, balanced("")).unwrap();
+        for (cluster_ips, expected) in [
+            (&["10.0.1.7"][..], &["198.18.1.7"][..]),
+            (&["10.0.1.7", "fd00:1::7"], &["198.18.1.7", "2001:2:0:fd00:1::7"]),
+            (&["10.0.1.7"], &["198.18.1.7"]),
+        ] {
+            cluster.change(Kind::Service, "web", |web| web["spec"]["clusterIPs"] = json!(cluster_ips));
+            cluster.settle();
+            let ingress = cluster.get::<Service>("web").status().load_balancer().ingress();
+            assert_eq!(ingress.iter().map(|point| point.ip()).collect::<Vec<_>>(), expected);
+        }
+        assert_eq!(address("10.96.1.7"), "250.96.1.7".parse().ok());
     }
 
     #[test]
