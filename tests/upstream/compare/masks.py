@@ -12,6 +12,7 @@ PLACEHOLDERS = {
     "<uid>": r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}",
     "<now>": r"20(?:2[1-9]|[3-9][0-9])-[0-9-]{5}T[0-9:.]+Z",
     "<address>": r"10\.0\.0\.[0-9]+",
+    "<address6>": r"fd00:10::[0-9a-f]{3,4}",
     "<port>": r"3[0-2][0-9]{3}",
     "<any>": r"(?s:.*)",
 }
@@ -20,6 +21,8 @@ IN_TEXTS = [
     (re.compile(PLACEHOLDERS["<now>"]), "<now>"),
     # Below 17, an address is not chosen at random.
     (re.compile(r"\b10\.0\.0\.(?:1[7-9]|[2-9]\d|\d{3})\b"), "<address>"),
+    # The same below fd00:10::101.
+    (re.compile(rf"\b{PLACEHOLDERS['<address6>']}\b"), "<address6>"),
     (re.compile(r'("resourceVersion":")\d+'), r"\1<any>"),
     (re.compile(r"(?<=ResourceVersion in record \()\d+"), "<any>"),
     (re.compile(r"0x[0-9a-f]{8,}"), "<any>"),
