@@ -162,7 +162,9 @@ impl Registry {
         rest::prepare_create(write.ruled_by(), &mut value, &write.context());
         let extension = Extension::of(write.stored());
         let mut extra = match extension {
-            Extension::Service => self.allocate(write, &mut value, None).await?,
+            Extension::Service => {
+                self.addresses.allocate(self.cacher(), &self.storage, write, &mut value, None).await?
+            }
             _ => Vec::new(),
         };
         if let Extension::Devices(kind) = extension {

@@ -10,15 +10,16 @@ use apimachinery::kinds::Resource;
 use apimachinery::meta;
 use apimachinery::status::{GroupResource, Status};
 use apimachinery::{rest, time};
-use apirequest::now_s;
 use apirequest::options::{DeleteOptions, Propagation};
+use apirequest::{User, now_s};
+use futures_util::future::BoxFuture;
 use serde_json::json;
 use storage::etcd::{ExtraOp, Swapped};
 use storage::group_resource;
 use storage::object::Object;
 use storage::record::Encoded;
 
-use crate::strategy::Extension;
+use crate::strategy::{Extension, addresses};
 use crate::{Registry, Write};
 
 const ATTEMPTS_MAX: usize = 64;
@@ -94,7 +95,7 @@ impl Registry {
     /// Operations for the transaction that removes the object: they free what was allocated for it.
     pub(crate) async fn release(&self, stored: &Resource, object: &Value) -> Result<Vec<ExtraOp>, Status> {
         match Extension::of(stored) {
-            Extension::Service => self.release_allocated(object).await,
+            Extension::Service => addresses::release(self.cacher(), &self.storage, object).await,
             _ => Ok(Vec::new()),
         }
     }
@@ -104,6 +105,21 @@ impl Registry {
         if Extension::of(write.stored()) == Extension::Service {
             self.delete_endpoints(object).await;
         }
+    }
+
+    /// After a Service was removed: a new one of its name must not get the old Endpoints.
+    fn delete_endpoints<'a>(&'a self, service: &'a Value) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(endpoints) = apimachinery::kinds::find("", "v1", "endpoints") else { return };
+            let (caller, service) = (User::server(), meta::of(service));
+            let write = Write::by_server(&caller, endpoints, service.namespace(), "");
+            match self.delete(&write, service.name(), &DeleteOptions::default()).await {
+                Err(error) if error.code != 404 => {
+                    tracing::warn!(service = write.item(service.name()), %error, "failed to delete the Endpoints of a Service");
+                }
+                _ => {}
+            }
+        })
     }
 
     /// The last state of the object for the response. The server's own deletes do not need the conversion webhook.

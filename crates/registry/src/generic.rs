@@ -50,7 +50,7 @@ impl Registry {
         shutdown: CancellationToken,
     ) -> Result<Registry, OpenError> {
         let admission = Admission::new(&config).map_err(|error| ConfigError::Usage(error.to_string()))?;
-        let addresses = Addresses::new(config.service_ranges()?);
+        let addresses = Addresses::new(config.service_ranges()?, config.service_node_port_range);
         readers.extend(admission.readers());
         let (cacher, storage) = Cacher::open(clients, config.clone(), readers, tasks, shutdown).await?;
         let pool = BlockingPool::new(EVALUATIONS_MAX);

@@ -222,7 +222,11 @@ impl Registry {
         let mut errors = Vec::new();
         let extension = Extension::of(stored);
         let mut extra = match (extension, part) {
-            (Extension::Service, Part::Main) => self.allocate(write, &mut new, Some(old.value())).await?,
+            (Extension::Service, Part::Main) => {
+                self.addresses
+                    .allocate(self.cacher(), &self.storage, write, &mut new, Some(old.value()))
+                    .await?
+            }
             _ => Vec::new(),
         };
         if let Extension::Devices(kind) = extension {

@@ -20,18 +20,16 @@ use apimachinery::views::corev1::{Service, ServiceMut, ServiceSpec};
 use apimachinery::views::networkingv1::IPAddress;
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, time};
-use apirequest::options::DeleteOptions;
 use apirequest::{User, now_s};
 use futures_util::future::BoxFuture;
 use serde_json::json;
-use storage::etcd::{self, ExtraOp};
+use storage::etcd::{self, ExtraOp, Storage};
 use storage::{Cacher, group_kind};
-use tracing::warn;
 
 use super::holdings::Holdings;
 pub use super::holdings::{held_addresses, spec_of};
-use super::node_ports;
-use crate::{Registry, Write};
+use super::node_ports::{self, NodePorts};
+use crate::Write;
 pub use pools::HOST_BITS_MAX;
 use pools::{Pools, Refusal};
 
@@ -42,12 +40,13 @@ pub const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
 
 pub struct Addresses {
     ranges: ServiceRanges,
-    pub(super) holdings: Holdings,
+    node_port_range: (u16, u16),
+    holdings: Holdings,
 }
 
 impl Addresses {
-    pub(crate) fn new(ranges: ServiceRanges) -> Addresses {
-        Addresses { ranges, holdings: Holdings::default() }
+    pub(crate) fn new(ranges: ServiceRanges, node_port_range: (u16, u16)) -> Addresses {
+        Addresses { ranges, node_port_range, holdings: Holdings::default() }
     }
 
     /// Those of the flag
@@ -58,6 +57,40 @@ impl Addresses {
     /// `namespace/name` of each Service that has the address, according to the cache.
     pub fn services_with(&self, cacher: &Cacher, address: IpAddr) -> Vec<Arc<str>> {
         self.holdings.current(cacher).services_with(address)
+    }
+
+    /// Completes the families, addresses and node ports of a Service, before it is validated. The returned operations
+    /// must be in its transaction. `old` is the Service before an update.
+    pub(crate) fn allocate<'a>(
+        &'a self,
+        cacher: &'a Cacher,
+        storage: &'a Storage,
+        write: &'a Write<'_>,
+        service: &'a mut Value,
+        old: Option<&'a Value>,
+    ) -> BoxFuture<'a, Result<Vec<ExtraOp>, Status>> {
+        Box::pin(async move {
+            let families: Vec<Family> = self.ranges.all().iter().map(|range| range.family()).collect();
+            if let Err(errors) = complete_families(service, old, &families) {
+                return Err(Status::invalid(group_kind(write.resource), meta::of(service).name(), &errors));
+            }
+            // A refusal counts only if the cache has seen what was released or added before this request.
+            let mut extra = self.assign(cacher, write, service, old).await;
+            if extra.is_err() && cacher.settle().await {
+                extra = self.assign(cacher, write, service, old).await;
+            }
+            let mut extra = extra?;
+            let node_ports = NodePorts { range: self.node_port_range, holdings: &self.holdings };
+            let mut ports = node_ports.claim(cacher, storage, write, service, old).await;
+            if ports.is_err() && cacher.settle().await {
+                ports = node_ports.claim(cacher, storage, write, service, old).await;
+            }
+            extra.extend(ports?);
+            if let Some(old) = old {
+                extra.extend(release_addresses(cacher, old, Service::of(service).spec()).await?);
+            }
+            Ok(extra)
+        })
     }
 
     /// Assigns missing addresses, unless it fails.
@@ -145,60 +178,15 @@ fn refusal(write: &Write<'_>, name: &str, sent: &[&str], index: usize, why: &Ref
     Status::invalid(group_kind(write.resource), name, &[error])
 }
 
-impl Registry {
-    /// Completes the families, addresses and node ports of a Service, before it is validated. The returned operations
-    /// must be in its transaction. `old` is the Service before an update.
-    pub(crate) fn allocate<'a>(
-        &'a self,
-        write: &'a Write<'_>,
-        service: &'a mut Value,
-        old: Option<&'a Value>,
-    ) -> BoxFuture<'a, Result<Vec<ExtraOp>, Status>> {
-        Box::pin(async move {
-            let (cacher, addresses) = (self.cacher(), &self.addresses);
-            let families: Vec<Family> = addresses.ranges.all().iter().map(|range| range.family()).collect();
-            if let Err(errors) = complete_families(service, old, &families) {
-                return Err(Status::invalid(group_kind(write.resource), meta::of(service).name(), &errors));
-            }
-            // A refusal counts only if the cache has seen what was released or added before this request.
-            let mut extra = addresses.assign(cacher, write, service, old).await;
-            if extra.is_err() && cacher.settle().await {
-                extra = addresses.assign(cacher, write, service, old).await;
-            }
-            let mut extra = extra?;
-            let mut ports = node_ports::claim(self, write, service, old).await;
-            if ports.is_err() && cacher.settle().await {
-                ports = node_ports::claim(self, write, service, old).await;
-            }
-            extra.extend(ports?);
-            if let Some(old) = old {
-                extra.extend(release_addresses(cacher, old, Service::of(service).spec()).await?);
-            }
-            Ok(extra)
-        })
-    }
-
-    /// Releases the addresses and ports of a Service in the transaction that deletes it.
-    pub(crate) async fn release_allocated(&self, service: &Value) -> Result<Vec<ExtraOp>, Status> {
-        let mut extra = release_addresses(self.cacher(), service, View::of(&Value::Null)).await?;
-        extra.extend(node_ports::release(&self.storage, service).await?);
-        Ok(extra)
-    }
-
-    /// After a Service was removed: a new one of its name must not get the old Endpoints.
-    pub(crate) fn delete_endpoints<'a>(&'a self, service: &'a Value) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let Some(endpoints) = kinds::find("", "v1", "endpoints") else { return };
-            let (caller, service) = (User::server(), meta::of(service));
-            let write = Write::by_server(&caller, endpoints, service.namespace(), "");
-            match self.delete(&write, service.name(), &DeleteOptions::default()).await {
-                Err(error) if error.code != 404 => {
-                    warn!(service = write.item(service.name()), %error, "failed to delete the Endpoints of a Service");
-                }
-                _ => {}
-            }
-        })
-    }
+/// Releases the addresses and ports of a Service in the transaction that deletes it.
+pub(crate) async fn release(
+    cacher: &Cacher,
+    storage: &Storage,
+    service: &Value,
+) -> Result<Vec<ExtraOp>, Status> {
+    let mut extra = release_addresses(cacher, service, View::of(&Value::Null)).await?;
+    extra.extend(node_ports::release(storage, service).await?);
+    Ok(extra)
 }
 
 /// Those that `new` does not have.

@@ -14,55 +14,62 @@ use apimachinery::{Value, meta};
 use bytes::Bytes;
 use serde_json::json;
 use storage::etcd::{ExtraOp, NESTED_OPERATIONS_MAX, Storage, Stored};
-use storage::group_kind;
+use storage::{Cacher, group_kind};
 
-use super::holdings::{Taken, bands, held_ports, named_ports};
-use crate::{Registry, Write};
+use super::holdings::{Holdings, Taken, bands, held_ports, named_ports};
+use crate::Write;
 
 /// Where the ports of a dry run begin, which are only examples.
 const AFTER_DEFAULT_RANGE: i64 = 32_768;
 
-/// Assigns missing ports, unless it fails. The returned operations must be in the transaction of the Service. `old` is
-/// the Service before an update.
-pub(super) async fn claim(
-    registry: &Registry,
-    write: &Write<'_>,
-    service: &mut Value,
-    old: Option<&Value>,
-) -> Result<Vec<ExtraOp>, Status> {
-    let (name, sent) = (meta::of(service).name(), Service::of(service).spec());
-    let old = old.map(|old| Service::of(old).spec());
-    let had = old.map(held_ports).unwrap_or_default();
-    let mut claimed = had.clone();
-    // Repeated if the store has claims that the cache does not show.
-    let (ports, health_check, extra) = loop {
-        let (ports, health_check) = {
-            let index = registry.addresses.holdings.current(registry.cacher());
-            let range = registry.config().service_node_port_range;
-            let own = BTreeSet::new();
-            Choice { write, name, range, taken: &index.ports, claimed: &claimed, own }.all(sent, old)?
+pub(super) struct NodePorts<'a> {
+    pub(super) range: (u16, u16),
+    pub(super) holdings: &'a Holdings,
+}
+
+impl NodePorts<'_> {
+    /// Assigns missing ports, unless it fails. The returned operations must be in the transaction of the Service. `old`
+    /// is the Service before an update.
+    pub(super) async fn claim(
+        &self,
+        cacher: &Cacher,
+        storage: &Storage,
+        write: &Write<'_>,
+        service: &mut Value,
+        old: Option<&Value>,
+    ) -> Result<Vec<ExtraOp>, Status> {
+        let (name, sent) = (meta::of(service).name(), Service::of(service).spec());
+        let old = old.map(|old| Service::of(old).spec());
+        let had = old.map(held_ports).unwrap_or_default();
+        let mut claimed = had.clone();
+        // Repeated if the store has claims that the cache does not show.
+        let (ports, health_check, extra) = loop {
+            let (ports, health_check) = {
+                let index = self.holdings.current(cacher);
+                let (range, own) = (self.range, BTreeSet::new());
+                Choice { write, name, range, taken: &index.ports, claimed: &claimed, own }.all(sent, old)?
+            };
+            let all = ports.iter().copied().chain([health_check]);
+            let has: BTreeSet<i64> = all.filter(|number| *number != 0 && is_on_nodes(sent)).collect();
+            let added = &has - &had;
+            let removed = old.map(|old| &named_ports(old) - &has).unwrap_or_default();
+            let claims = Claims::read(storage, owner(write.namespace, name), &(&added | &removed)).await?;
+            // An earlier release has also reserved the ports that an ExternalName Service names.
+            let is_taken = |(number, claim): &(&i64, &Stored)| {
+                added.contains(number) && (old.is_none() || claim.value != claims.owner)
+            };
+            let known = claimed.len();
+            claimed.extend(claims.found.iter().filter(is_taken).map(|(number, _)| *number));
+            if claimed.len() == known {
+                break (ports, health_check, claims.operations(&added, &removed));
+            }
         };
-        let all = ports.iter().copied().chain([health_check]);
-        let has: BTreeSet<i64> = all.filter(|number| *number != 0 && is_on_nodes(sent)).collect();
-        let added = &has - &had;
-        let removed = old.map(|old| &named_ports(old) - &has).unwrap_or_default();
-        let claims =
-            Claims::read(&registry.storage, owner(write.namespace, name), &(&added | &removed)).await?;
-        // An earlier release has also reserved the ports that an ExternalName Service names.
-        let is_taken = |(number, claim): &(&i64, &Stored)| {
-            added.contains(number) && (old.is_none() || claim.value != claims.owner)
-        };
-        let known = claimed.len();
-        claimed.extend(claims.found.iter().filter(is_taken).map(|(number, _)| *number));
-        if claimed.len() == known {
-            break (ports, health_check, claims.operations(&added, &removed));
-        }
-    };
-    let mut service = ServiceMut::of(service);
-    let mut spec = service.spec();
-    spec.health_check_node_port().set(health_check);
-    spec.ports().items().zip(ports).for_each(|(mut port, number)| port.node_port().set(number));
-    Ok(extra)
+        let mut service = ServiceMut::of(service);
+        let mut spec = service.spec();
+        spec.health_check_node_port().set(health_check);
+        spec.ports().items().zip(ports).for_each(|(mut port, number)| port.node_port().set(number));
+        Ok(extra)
+    }
 }
 
 /// Releases all ports of a Service in the transaction that deletes it.

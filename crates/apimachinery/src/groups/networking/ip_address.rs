@@ -34,19 +34,14 @@ impl<'a> Strategy<'a> for IPAddressStrategy {
         address.spec().parent_ref().require_unchanged(old.spec().parent_ref());
     }
 
-    /// As upstream's, a row ends with the age, for which there is no column.
-    fn cells(address: IPAddress<'_>, now: Now) -> Vec<Value> {
+    fn cells(address: IPAddress<'_>, _now: Now) -> Vec<Value> {
         let parent = address.spec().parent_ref();
         let joined = |parts: &[&str], separator: &str| {
             parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(separator)
         };
         let resource = joined(&[parent.resource(), parent.group()], ".").to_lowercase();
         let path = joined(&[&resource, parent.namespace(), parent.name()], "/");
-        cells![
-            address.metadata().name(),
-            if parent.is_set() { path.as_str() } else { "<none>" },
-            now.age(address)
-        ]
+        cells![address.metadata().name(), if parent.is_set() { path.as_str() } else { "<none>" }]
     }
 }
 

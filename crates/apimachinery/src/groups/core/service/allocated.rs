@@ -140,7 +140,10 @@ mod tests {
         let mut sent = old.clone();
         sent["type"] = json!("ClusterIP");
         let new = updated(sent, old.clone());
-        assert_eq!(new, json!({"type": "ClusterIP", "clusterIP": "10.0.0.9", "ports": [{"port": 80}]}));
+        assert_eq!(
+            new,
+            json!({"type": "ClusterIP", "clusterIP": "10.0.0.9", "clusterIPs": ["10.0.0.9"], "ports": [{"port": 80}]})
+        );
         let mut sent = old.clone();
         sent["type"] = json!("ExternalName");
         assert!(updated(sent.clone(), old.clone()).get("clusterIP").is_none());
