@@ -99,7 +99,7 @@ impl ApplyError {
 }
 
 /// The object after applying `config`. `live` is null or empty when the object does not exist. The result is equal to
-/// `live` when nothing changes. A null in `config` is a value with an owner; pruning the result decides what it becomes.
+/// `live` when nothing changes. A null in `config` is a value with an owner; pruning decides what it becomes.
 pub fn apply(write: Write<'_>, live: &Value, config: &Value, force: bool) -> Result<Value, ApplyError> {
     apply_across(write, Versions::default(), live, config, force)
 }
