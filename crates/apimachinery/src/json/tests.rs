@@ -135,7 +135,10 @@ fn quantities_and_times_become_canonical() {
     check(
         "coordination.v1.LeaseSpec",
         &[
-            (r#"{"renewTime":"2026-01-02T03:04:05.1Z"}"#, r#"{"renewTime":"2026-01-02T03:04:05.100000Z"}"#),
+            (
+                r#"{"renewTime":"2026-01-02T03:04:05.1Z"}"#,
+                r#"error: parsing time "2026-01-02T03:04:05.1Z" as "2006-01-02T15:04:05.000000Z07:00": cannot parse ".1Z" as ".000000""#,
+            ),
             (
                 r#"{"renewTime":"2026-01-02T05:04:05.100000+02:00"}"#,
                 r#"{"renewTime":"2026-01-02T03:04:05.100000Z"}"#,

@@ -12,7 +12,7 @@ use crate::amounts::Amounts;
 use crate::checks::ip;
 use crate::defaulter::Defaulter;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
-use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
+use crate::strategy::{Context, Options, PrefixCheck, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{Service, ServiceAt, ServiceMut, ServiceSpec};
 use crate::views::{Cursor, ViewMut};
 use crate::{Value, names, printer};
@@ -34,6 +34,7 @@ impl<'a> Strategy<'a> for ServiceStrategy {
         name_format: names::dns1123_label,
         returns_deleted_object: true,
         update_warnings: UpdateWarnings::Always,
+        prefix_check: PrefixCheck::OnCreate,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

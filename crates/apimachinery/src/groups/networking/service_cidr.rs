@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::checks::ip;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::strategy::{MetadataField, Status, Strategy, Subresource};
+use crate::strategy::{MetadataField, Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::ViewMut;
 use crate::views::networkingv1::{ServiceCIDR, ServiceCIDRAt, ServiceCIDRStatusMut};
 use crate::{Value, printer};
@@ -14,6 +14,7 @@ pub(crate) struct ServiceCIDRStrategy;
 impl<'a> Strategy<'a> for ServiceCIDRStrategy {
     type Object = ServiceCIDR<'a>;
 
+    const OPTIONS: Options = Options { prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] =
         &[NAME, column("CIDRs", "The ranges from which Services get their cluster IPs."), AGE];
 
