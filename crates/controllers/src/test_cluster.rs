@@ -132,10 +132,11 @@ impl TestCluster {
         self.update(kind, Part::Status, object).unwrap();
     }
 
-    /// Gives an object a new version, as a renewal does.
-    pub(crate) fn touch(&mut self, kind: Kind, namespace: &str, name: &str) {
-        let object = (**self.cache.get_json(kind, &Key::new(namespace, name)).unwrap()).clone();
-        self.store(kind, object);
+    /// Renews a Lease as its holder would.
+    pub(crate) fn renew(&mut self, namespace: &str, name: &str) {
+        let mut lease = (**self.cache.get_json(Kind::Lease, &Key::new(namespace, name)).unwrap()).clone();
+        lease["spec"]["renewTime"] = json!(apimachinery::time::format_us(self.now.wall_s * 1_000_000));
+        self.store(Kind::Lease, lease);
     }
 
     pub(crate) fn delete(&mut self, kind: Kind, name: &str) {

@@ -1,4 +1,4 @@
-//! The caches of all watched objects, with indexes by controlling owner, node, label and volume binding.
+//! The caches of all watched objects, with indexes by controlling owner, node, label, Service and volume.
 //!
 //! Invariants: no I/O; only the engine's task changes them. Objects are stored as text, which is shared with the
 //! informers. They are decoded when a plan first reads them, and the decoded form is dropped some time after the last
@@ -14,6 +14,8 @@ use apimachinery::meta::{self, Meta};
 use apimachinery::selector::{LabelSelector, Operator};
 use apimachinery::views::View;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use apimachinery::views::discoveryv1::EndpointSlice;
+use apimachinery::views::storagev1::VolumeAttachment;
 use kubeclient::{ObjectText, Served};
 
 use crate::kinds::{self, Kind};
@@ -245,11 +247,34 @@ impl Cache {
     }
 
     /// Volumes whose `spec.claimRef` has the namespace and name of this claim.
-    pub fn volumes_naming(
-        &self,
-        claim: PersistentVolumeClaim<'_>,
-    ) -> impl Iterator<Item = PersistentVolume<'_>> {
-        self.indexed(&format!("claim/{}/{}", claim.meta().namespace(), claim.meta().name()))
+    pub fn volumes_naming<'a>(&'a self, claim: &Key) -> impl Iterator<Item = PersistentVolume<'a>> + use<'a> {
+        self.indexed(&claim_term(&claim.namespace, &claim.name))
+    }
+
+    /// The volumes with the CSI driver and the handle of this one.
+    pub fn volumes_like<'a>(
+        &'a self,
+        volume: PersistentVolume<'_>,
+    ) -> impl Iterator<Item = PersistentVolume<'a>> + use<'a> {
+        self.indexed(&handle_term(volume))
+    }
+
+    pub fn attachments_of(&self, volume: &str) -> impl Iterator<Item = VolumeAttachment<'_>> {
+        self.indexed(&format!("volume/{volume}"))
+    }
+
+    pub fn attachments_on(&self, node: &str) -> impl Iterator<Item = VolumeAttachment<'_>> {
+        self.indexed(&format!("node/{node}"))
+    }
+
+    /// Slices with the name of this Service in their label.
+    pub fn slices_of<'a>(&'a self, service: &Key) -> impl Iterator<Item = EndpointSlice<'a>> + use<'a> {
+        self.indexed(&label_term(&service.namespace, SERVICE_NAME, &service.name))
+    }
+
+    /// Pods with a volume that names this claim, or is ephemeral and has its name.
+    pub fn pods_naming<'a>(&'a self, claim: &Key) -> impl Iterator<Item = Pod<'a>> + use<'a> {
+        self.indexed(&claim_term(&claim.namespace, &claim.name))
     }
 
     pub fn pods_on(&self, node: &str) -> impl Iterator<Item = Pod<'_>> {
@@ -344,11 +369,22 @@ fn terms(kind: Kind, object: &Value) -> Vec<String> {
     }
     if kind == Kind::PersistentVolume {
         let claim = PersistentVolume::of(object).spec().claim_ref().option();
-        terms.extend(claim.map(|claim| format!("claim/{}/{}", claim.namespace(), claim.name())));
+        terms.extend(claim.map(|claim| claim_term(claim.namespace(), claim.name())));
+        let volume = PersistentVolume::of(object);
+        terms.extend(volume.spec().csi().is_set().then(|| handle_term(volume)));
+    }
+    if kind == Kind::VolumeAttachment {
+        let spec = VolumeAttachment::of(object).spec();
+        terms.push(format!("node/{}", spec.node_name()));
+        terms.extend(spec.source().persistent_volume_name().map(|volume| format!("volume/{volume}")));
+    }
+    if kind == Kind::EndpointSlice {
+        terms.extend(meta.label(SERVICE_NAME).map(|name| label_term(meta.namespace(), SERVICE_NAME, name)));
     }
     if kind == Kind::Pod {
         let node = Pod::of(object).spec().node_name();
         terms.extend((!node.is_empty()).then(|| format!("node/{node}")));
+        terms.extend(Pod::of(object).claims().map(|claim| claim_term(meta.namespace(), &claim)));
         terms.extend(Pod::of(object).is_finished().then(|| FINISHED.to_owned()));
         terms.extend(meta.labels().map(|(key, value)| label_term(meta.namespace(), key, value)));
     }
@@ -356,6 +392,17 @@ fn terms(kind: Kind, object: &Value) -> Vec<String> {
 }
 
 const FINISHED: &str = "finished";
+/// The label of an EndpointSlice that names its Service.
+pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
+fn claim_term(namespace: &str, name: &str) -> String {
+    format!("claim/{namespace}/{name}")
+}
+
+fn handle_term(volume: PersistentVolume<'_>) -> String {
+    let source = volume.spec().csi();
+    format!("handle/{}/{}", source.driver(), source.volume_handle())
+}
 
 fn label_term(namespace: &str, key: &str, value: &str) -> String {
     format!("label/{namespace}/{key}={value}")

@@ -112,7 +112,7 @@ const ROWS: &[Row] = &[
     cluster_scoped(row(Kind::ClusterRole, "rbac.authorization.k8s.io", "ClusterRole", "clusterroles")),
     only(cluster_scoped(row(Kind::Namespace, "", "Namespace", "namespaces")), Content::Metadata),
     only(row(Kind::ServiceAccount, "", "ServiceAccount", "serviceaccounts"), Content::Metadata),
-    only(row(Kind::Lease, "coordination.k8s.io", "Lease", "leases"), Content::Metadata),
+    row(Kind::Lease, "coordination.k8s.io", "Lease", "leases"),
     only(
         row(Kind::RootCaConfigMap, "", "ConfigMap", "configmaps"),
         Content::Selected("metadata.name=kube-root-ca.crt"),

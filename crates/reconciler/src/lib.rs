@@ -15,7 +15,7 @@ pub mod object;
 mod plan;
 mod pods;
 
-pub use cache::{Cache, PendingWrite};
+pub use cache::{Cache, PendingWrite, SERVICE_NAME};
 pub use controller::{Change, Context, Controller, Stateless, Versions};
 pub use engine::run;
 pub use kinds::Kind;

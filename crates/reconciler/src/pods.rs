@@ -13,6 +13,9 @@ pub trait PodExt: Copy {
     /// Whether the pod counts for its controller: it is neither finished nor being deleted.
     fn is_active(self) -> bool;
 
+    /// The pod needs its volumes no more: it is finished, or is being deleted and has no running container.
+    fn has_stopped(self) -> bool;
+
     fn is_ready(self) -> bool;
 
     /// Names of the PersistentVolumeClaims that the pod uses.
@@ -26,6 +29,19 @@ impl PodExt for Pod<'_> {
 
     fn is_active(self) -> bool {
         !self.is_finished() && !self.is_terminating()
+    }
+
+    fn has_stopped(self) -> bool {
+        let status = self.status();
+        let lists = [
+            status.init_container_statuses(),
+            status.container_statuses(),
+            status.ephemeral_container_statuses(),
+        ];
+        let mut states = lists.into_iter().flatten().map(|container| container.state());
+        self.is_finished()
+            || self.is_terminating()
+                && states.all(|state| state.terminated().is_set() || state.waiting().is_set())
     }
 
     fn is_ready(self) -> bool {

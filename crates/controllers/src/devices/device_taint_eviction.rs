@@ -17,7 +17,7 @@ use crate::nodes::eviction::{Cause, evict};
 const CAUSE: Cause = Cause {
     reason: "DeletionByDeviceTaintManager",
     message: "Device Taint manager: deleting due to NoExecute taint",
-    event: "DeviceTaintManagerEviction",
+    has_observed_generation: false,
 };
 
 /// Keys are claims.
@@ -100,7 +100,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         (pod.meta().uid() == user.uid() && !pod.is_terminating()).then_some(pod)
     });
     let evicted: Vec<Pod<'_>> = users.collect();
-    plan.actions = evict(&evicted, &CAUSE, context.now, |_| "Marking for deletion".to_owned());
+    plan.actions = evict(&evicted, &CAUSE, context.now, |pod| {
+        Action::event(pod, "DeviceTaintManagerEviction", "Marking for deletion".to_owned())
+    });
     plan
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use apimachinery::{Value, meta};
 use kubeclient::{Api, ApiResource, Client, DeleteOptions, Error, EventType, Patch, Served};
 use reconciler::Event;
-use reconciler::object::object_meta;
+use reconciler::object::{object_meta, object_meta_mut};
 use reconciler::prelude::*;
 use serde_json::json;
 use tracing::{debug, warn};
@@ -28,6 +28,8 @@ use graph::{Graph, Item, Owner, Uid};
 const RETRY: Duration = Duration::from_secs(2);
 /// Attempts to change an object that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 5;
+/// Pause before an object is checked again whose owner is of a kind that is not served.
+const UNKNOWN_KIND_PAUSE_S: i64 = 30;
 const ABSENT_MAX: usize = 10_000;
 const SUSPECTS_AT_ONCE: usize = 1024;
 
@@ -106,10 +108,18 @@ fn plan(collector: &GarbageCollector, context: &Context<'_>, key: &Key) -> Plan 
     let relations = Relations {
         gone: item.owners.iter().filter(|owner| collector.graph.is_gone(owner, &item)).cloned().collect(),
         has_dependents: collector.graph.has_dependents(&item.uid),
+        has_waiting_dependent: !item.deleting && collector.graph.has_waiting_dependent(&item.uid),
         dependents: if item.orphans { collector.graph.dependents(&item.uid) } else { Vec::new() },
         is_blocked: item.deleting && item.foreground && collector.graph.is_blocked(&item.uid),
     };
     let mut plan = Plan { actions: invalid_namespaces(&collector.graph, &item), wake_ms: None };
+    let is_unknown = |owner: &Owner| {
+        served.find_kind(&owner.api_version, &owner.kind).is_none() && !relations.gone.contains(owner)
+    };
+    if !item.deleting && item.owners.iter().any(is_unknown) {
+        plan.wake_in_s(UNKNOWN_KIND_PAUSE_S);
+        return plan;
+    }
     plan.push(Action::live("collect", move |client| async move {
         let collection = Collection { client, served, absent, relations };
         collection.collect(&item).await
@@ -141,6 +151,8 @@ struct Relations {
     /// Owners whose deletion was observed.
     gone: Vec<Owner>,
     has_dependents: bool,
+    /// Whether a dependent is being deleted in the foreground, and may wait for an owner of the object.
+    has_waiting_dependent: bool,
     /// Dependents to release if the object is deleted with orphaning.
     dependents: Vec<Item>,
     /// Whether a foreground deletion must still wait.
@@ -173,7 +185,7 @@ impl Collection {
         if item.deleting {
             return self.finish_deletion(item).await;
         }
-        let Some(object) = self.read(item).await? else { return Ok(()) };
+        let Some(mut object) = self.read(item).await? else { return Ok(()) };
         let latest = Item::of(&item.resource, &object);
         if latest.deleting {
             return Ok(()); // the watch will show it
@@ -191,6 +203,10 @@ impl Collection {
             Verdict::Keep => Ok(()),
             Verdict::DropReferences(dangling) => self.drop_references(item, &object, &dangling).await,
             Verdict::Delete(policy) => {
+                let is_awaited = owners.iter().any(|(_, state)| *state == OwnerState::WaitsForDependents);
+                if is_awaited && self.relations.has_waiting_dependent {
+                    object = self.unblock_owners(item, object).await?;
+                }
                 debug!(
                     kind = &*item.resource.kind,
                     name = item.name,
@@ -280,7 +296,19 @@ impl Collection {
         if kept.len() == references.len() {
             return Ok(());
         }
-        self.change_metadata(item, object, json!({ "ownerReferences": kept })).await
+        self.change_metadata(item, object, json!({ "ownerReferences": kept })).await.map(drop)
+    }
+
+    /// Breaks what may be a cycle of foreground deletions. Returns the changed object.
+    async fn unblock_owners(&self, item: &Item, mut object: Value) -> Result<Value, Error> {
+        let mut metadata = object_meta_mut(&mut object);
+        for mut reference in metadata.owner_references().items() {
+            if reference.view().block_owner_deletion() == Some(true) {
+                reference.block_owner_deletion().set(false);
+            }
+        }
+        let change = json!({"ownerReferences": object_meta(&object).owner_references().json()});
+        self.change_metadata(item, &object, change).await
     }
 
     async fn remove_finalizer(&self, item: &Item, finalizer: &str) -> Result<(), Error> {
@@ -289,13 +317,13 @@ impl Collection {
             return Ok(());
         }
         let kept: Vec<&str> = meta::of(&object).finalizers().filter(|other| *other != finalizer).collect();
-        self.change_metadata(item, &object, json!({ "finalizers": kept })).await
+        self.change_metadata(item, &object, json!({ "finalizers": kept })).await.map(drop)
     }
 
     /// Changes the object on condition that it has not changed since it was read.
-    async fn change_metadata(&self, item: &Item, object: &Value, mut change: Value) -> Result<(), Error> {
+    async fn change_metadata(&self, item: &Item, object: &Value, mut change: Value) -> Result<Value, Error> {
         change["uid"] = json!(*item.uid);
         change["resourceVersion"] = json!(meta::of(object).resource_version());
-        self.api(item).patch(&item.name, &Patch::Merge(json!({ "metadata": change }))).await.map(drop)
+        self.api(item).patch(&item.name, &Patch::Merge(json!({ "metadata": change }))).await
     }
 }

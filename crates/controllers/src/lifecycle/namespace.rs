@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apimachinery::views::corev1::{Namespace, NamespaceMut};
-use apimachinery::{Value, meta};
+use apimachinery::views::corev1::{Namespace, NamespaceMut, Pod};
+use apimachinery::{Value, meta, time};
 use kubeclient::{Api, ApiResource, Client, DeleteOptions, Error, ListOptions};
 use reconciler::conditions;
 use reconciler::prelude::*;
@@ -18,8 +18,6 @@ use tracing::info;
 
 /// Pause before a namespace that is not empty is checked again.
 const RECHECK: Duration = Duration::from_secs(1);
-/// Limit of counted objects per kind.
-const COUNTED_MAX: u32 = 500;
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "namespace-controller",
@@ -82,30 +80,44 @@ async fn delete_content(client: &Client, name: &str, now: Now) -> Result<bool, E
     let namespaces = client.api("", "v1", "namespaces");
     let Some(terminating) = namespaces.get_opt(name).await?.filter(awaits_deletion) else { return Ok(true) };
     let served = client.served().await?;
+    let deleted_s = meta::of(&terminating).deletion_timestamp().and_then(time::parse_s).unwrap_or(now.wall_s);
     let (pods, others): (Vec<&ApiResource>, Vec<&ApiResource>) = served
         .resources
         .iter()
-        .filter(|row| row.namespaced && row.preferred && row.has("deletecollection"))
-        .partition(|row| row.group.is_empty() && row.plural == "pods");
+        .filter(|row| row.namespaced && row.preferred && row.has("delete"))
+        .partition(|row| is_pods(row));
     let mut remaining = RemainingContent::default();
+    let mut has_pods = false;
     for row in pods.into_iter().chain(others) {
         let api = client.api(&row.group, &row.version, &row.plural).namespace(name);
-        match delete_all(&api).await {
+        let left = match delete_all(&api, row).await {
             // One kind that fails, for example in its conversion webhook, does not keep the others.
-            Err(error) if error.status().is_some() => remaining.failures.push(error.to_string()),
-            left => remaining.add(row, &left?),
+            Err(error) if error.status().is_some() => {
+                remaining.failures.push(error.to_string());
+                continue;
+            }
+            left => left?,
+        };
+        if !left.is_empty() && !may_remain(&left, row, now.wall_s - deleted_s) {
+            let resource = format!("{}/{}, Resource={}", row.group, row.version, row.plural);
+            remaining
+                .failures
+                .push(format!("unexpected items still remain in namespace: {name} for gvr: {resource}"));
         }
-        if row.plural == "pods" && !remaining.is_empty() {
-            break; // pods end before the objects that they use
+        // Pods end before the objects that they use. Until then the conditions count nothing, as in upstream.
+        has_pods = is_pods(row) && !left.is_empty();
+        if has_pods {
+            break;
         }
+        remaining.add(row, &left);
     }
+    remaining.failures.sort_unstable();
     let is_same_one = |found: &Value| meta::of(found).uid() == meta::of(&terminating).uid();
     let Some(mut namespace) = namespaces.get_opt(name).await?.filter(is_same_one) else { return Ok(true) };
-    let is_done = remaining.is_empty() && served.complete;
+    let is_done = !has_pods && remaining.is_empty() && served.complete;
     let known = Namespace::of(&namespace).copy_conditions();
-    let conditions = deletion_conditions(known.clone(), &remaining, &served.failures, now);
-    if (!is_done || !known.is_empty()) && !Namespace::of(&namespace).conditions().is_same(&json!(conditions))
-    {
+    let conditions = deletion_conditions(known, &remaining, &served.failures, now);
+    if !Namespace::of(&namespace).conditions().is_same(&json!(conditions)) {
         NamespaceMut::of(&mut namespace).status().conditions().set_json(json!(conditions));
         match namespaces.update_status(&namespace).await {
             Ok(written) => namespace = written,
@@ -119,24 +131,52 @@ async fn delete_content(client: &Client, name: &str, now: Now) -> Result<bool, E
         return Ok(false);
     }
     NamespaceMut::of(&mut namespace).spec().finalizers().retain(|finalizer| finalizer != "kubernetes");
-    let done = Namespace::of(&namespace).spec().finalizers().is_empty();
     match namespaces.update_subresource("finalize", &namespace).await {
-        Ok(_) => Ok(done),
+        Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(true),
         Err(error) if error.is_conflict() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Returns the metadata of the objects that are left.
-async fn delete_all(api: &Api) -> Result<Vec<Value>, Error> {
-    let first = ListOptions { limit: 1, ..ListOptions::default() };
-    if api.list(&first).await?.items.is_empty() {
+fn is_pods(resource: &ApiResource) -> bool {
+    resource.group.is_empty() && resource.plural == "pods"
+}
+
+/// Whether finalizers or the grace periods of pods explain that objects are left, `age_s` after the namespace's
+/// deletion.
+fn may_remain(left: &[Value], resource: &ApiResource, age_s: i64) -> bool {
+    let is_in_grace =
+        |pod: Pod<'_>| !pod.is_finished() && pod.spec().termination_grace_period_seconds() > Some(age_s);
+    left.iter().any(|object| {
+        meta::of(object).finalizers().next().is_some() || is_pods(resource) && is_in_grace(Pod::of(object))
+    })
+}
+
+/// `None` if the server has no such resource any more, or lacks the verb.
+fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.status().is_some_and(|status| matches!(status.code, 404 | 405)) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Returns the objects that are left: pods in full, of others the metadata.
+async fn delete_all(api: &Api, resource: &ApiResource) -> Result<Vec<Value>, Error> {
+    let listing = if is_pods(resource) { api.clone() } else { api.metadata_only() };
+    let (first, all) = (ListOptions { limit: 1, ..ListOptions::default() }, ListOptions::default());
+    if if_supported(listing.list(&first).await)?.is_some_and(|list| list.items.is_empty()) {
         return Ok(Vec::new());
     }
-    api.delete_collection(&DeleteOptions::background(), &ListOptions::default()).await?;
-    let counted = ListOptions { limit: COUNTED_MAX, ..ListOptions::default() };
-    Ok(api.metadata_only().list(&counted).await?.items)
+    let options = DeleteOptions::background();
+    if !resource.has("deletecollection")
+        || if_supported(api.delete_collection(&options, &all).await)?.is_none()
+    {
+        for object in if_supported(listing.list(&all).await)?.map(|list| list.items).unwrap_or_default() {
+            if_supported(api.delete(meta::of(&object).name(), &options).await)?;
+        }
+    }
+    Ok(if_supported(listing.list(&all).await)?.map(|list| list.items).unwrap_or_default())
 }
 
 /// The conditions that name the remaining content.

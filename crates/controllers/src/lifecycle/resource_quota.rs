@@ -1,7 +1,7 @@
 //! ResourceQuotas: counts the usage of a namespace.
 //!
 //! The API server increases the usage when it admits objects; this controller corrects it when objects end or are
-//! deleted. It counts again a moment after the number of objects in the namespace has changed, so that
+//! deleted. It counts again a moment after the objects of the namespace or their usage have changed, so that
 //! many changes cause one recount.
 //! Not here: the usage of an object (apimachinery's `quota`).
 
@@ -10,13 +10,16 @@ use std::sync::Arc;
 
 use apimachinery::amounts::Amounts;
 use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
-use apimachinery::{Value, kinds, meta, quota};
+use apimachinery::views::resourcev1::ResourceClaim;
+use apimachinery::{Value, kinds, meta, quota, time};
 use kubeclient::ApiResource;
 use reconciler::prelude::*;
 use serde_json::json;
 
 /// How long changes are collected before a recount.
 const SETTLE_MS: u64 = 300;
+/// Pause before a quota is checked again that counts a kind which is not served.
+const UNKNOWN_KIND_PAUSE_S: i64 = 5;
 
 #[derive(Default)]
 pub(crate) struct ResourceQuotaController {
@@ -30,7 +33,7 @@ impl Controller for ResourceQuotaController {
     }
 
     fn watches(&self) -> &'static [Kind] {
-        &[Kind::ResourceQuota, Kind::Pod, Kind::Service, Kind::PersistentVolumeClaim]
+        &[Kind::ResourceQuota, Kind::Pod, Kind::Service, Kind::PersistentVolumeClaim, Kind::ResourceClaim]
     }
 
     fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
@@ -47,7 +50,7 @@ impl Controller for ResourceQuotaController {
         true
     }
 
-    /// Counts objects. Pods are also subtracted when they finish.
+    /// Counts objects, and notes changes of their usage.
     fn observe(
         &mut self,
         cache: &Cache,
@@ -56,10 +59,12 @@ impl Controller for ResourceQuotaController {
         new: Option<&Value>,
     ) -> Vec<(Key, u64)> {
         let by = i64::from(new.is_some()) - i64::from(old.is_some());
-        let finished = |pod: Option<&Value>| pod.map(Pod::of).is_some_and(Pod::is_finished);
-        let ends = resource.group.is_empty() && resource.plural == "pods" && finished(old) != finished(new);
         let namespace = new.or(old).map_or("", |object| meta::of(object).namespace());
-        if by == 0 && !ends || namespace.is_empty() {
+        let mut quotas = cache.in_namespace::<ResourceQuota>(namespace).peekable();
+        let is_resized = |(old, new)| changes_usage(resource, old, new);
+        if namespace.is_empty()
+            || by == 0 && !(quotas.peek().is_some() && old.zip(new).is_some_and(is_resized))
+        {
             return Vec::new();
         }
         let counted = (namespace.to_owned(), qualified(&resource.group, &resource.plural));
@@ -67,8 +72,29 @@ impl Controller for ResourceQuotaController {
             0 => {}
             count => drop(self.counts.insert(counted, count)),
         }
-        cache.in_namespace::<ResourceQuota>(namespace).map(|quota| (quota.key(), SETTLE_MS)).collect()
+        quotas.map(|quota| (quota.key(), SETTLE_MS)).collect()
     }
+}
+
+/// Whether an update changes what an object uses, or the scopes that it is in.
+fn changes_usage(resource: &ApiResource, old: &Value, new: &Value) -> bool {
+    let Some(resource) = kinds::find(&resource.group, &resource.version, &resource.plural) else {
+        return false;
+    };
+    let usage = |object: &Value| {
+        let claim = PersistentVolumeClaim::of(object);
+        let classes = json!([
+            claim.spec().volume_attributes_class_name(),
+            claim.status().current_volume_attributes_class_name()
+        ]);
+        (
+            quota::usage(resource, object, 0).to_value(),
+            meta::of(object).deletion_grace_period_s(),
+            quota::is_terminating(object),
+            classes,
+        )
+    };
+    usage(old) != usage(new)
 }
 
 fn qualified(group: &str, plural: &str) -> String {
@@ -103,15 +129,30 @@ fn plan(counts: &BTreeMap<(String, String), i64>, context: &Context<'_>, key: &K
     measure::<Pod>(context, found, &mut used);
     measure::<Service>(context, found, &mut used);
     measure::<PersistentVolumeClaim>(context, found, &mut used);
+    measure::<ResourceClaim>(context, found, &mut used);
     let known = Amounts::read(found.status().used().json());
     let others: Vec<&String> = hard.keys().filter(|name| used.get(name).is_none()).collect();
     for name in others {
         let Some((group, plural)) = quota::counted(name) else { continue };
-        let resource = qualified(group, plural);
-        if name == plural || name.strip_prefix("count/") == Some(resource.as_str()) {
-            used.set_count(name, counts.get(&(key.namespace.to_string(), resource)).copied().unwrap_or(0));
+        let served = &cache.served.resources;
+        if served.is_empty()
+            || served.iter().any(|row| row.group == group && row.plural == plural && row.namespaced)
+        {
+            let counted = (key.namespace.to_string(), qualified(group, plural));
+            used.set_count(name, counts.get(&counted).copied().unwrap_or(0));
         } else {
-            used.set(name, known.get(name).unwrap_or_default()); // devices: only the API server counts them
+            known.get(name).into_iter().for_each(|amount| used.set(name, amount));
+            plan.wake_in_s(UNKNOWN_KIND_PAUSE_S);
+        }
+    }
+    // A pod whose deletion is overdue counts no more.
+    for pod in cache.in_namespace::<Pod>(&key.namespace) {
+        let deletion =
+            pod.meta().deletion_timestamp().and_then(time::parse_s).zip(pod.meta().deletion_grace_period_s());
+        if let Some((at_s, grace_s)) =
+            deletion.filter(|_| quota::holds_resources(pod.json(), context.now.wall_s))
+        {
+            plan.wake_in_s(at_s.saturating_add(grace_s).saturating_add(1) - context.now.wall_s);
         }
     }
     plan.set_status(found, json!({"hard": hard, "used": used.to_value()}));

@@ -1,144 +1,160 @@
-//! EndpointSlices: distributes endpoints over slices so that a change affects few of them.
+//! EndpointSlices of Services with a selector.
 //!
-//! Invariants: an endpoint stays in its slice as long as its ports are the same. A service with a selector has at least
-//! one slice, which distinguishes "no endpoints" from "not processed yet".
-//! Source of rules: upstream's `pkg/controller/endpointslice` and `endpointslicemirroring`.
+//! Invariant: such a Service has at least one slice for each of its IP families, which distinguishes "no endpoints"
+//! from "not processed yet". Source of rules and texts: upstream's `k8s.io/endpointslice`.
+//! Not here: which endpoint is in which slice (`packing`), hints for kube-proxy (`hints`), Services without a selector
+//! (`mirroring`), the requests for both (`writes`).
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+mod hints;
+pub(crate) mod mirroring;
+mod packing;
+mod writes;
+
+use std::collections::BTreeSet;
 
 use apimachinery::Value;
-use apimachinery::views::corev1::{Endpoints, Node, Pod, Service};
-use apimachinery::views::discoveryv1;
-use apimachinery::views::discoveryv1::{Endpoint, EndpointMut, EndpointSlice, EndpointSliceMut};
+use apimachinery::views::corev1::{Node, Pod, Service};
+use apimachinery::views::discoveryv1::{EndpointMut, EndpointSlice, EndpointSliceMut};
+use parking_lot::Mutex;
 use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
+use reconciler::{Failure, Verb};
 use serde_json::json;
 
-use super::endpoints::{
-    HEADLESS, addresses, backends, host_name, labels, ports, selects, services, set_trigger, target, trigger,
-};
-use crate::selectors;
+use self::packing::{Draft, Groups};
+use self::writes::{Writes, known_slices, new_slice, services_named};
+use super::endpoints::{self, host_name, target};
 
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
-const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
+const MANAGER: &str = "endpointslice-controller.k8s.io";
 const ZONE: &str = "topology.kubernetes.io/zone";
-const MIRRORING_MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
-/// Source: upstream's default of `--max-endpoints-per-slice`.
-const ENDPOINTS_MAX: usize = 100;
 
-pub(crate) const SLICES: Stateless = Stateless {
-    name: "endpointslice-controller",
-    watches: &[Kind::Service, Kind::Pod, Kind::EndpointSlice],
-    affected: |cache, change, keys| match change.kind {
-        Kind::Pod => services(cache, change, keys),
-        Kind::EndpointSlice => service_of(change, keys),
-        _ => keys.push(change.key()),
-    },
-    plan: plan_selected,
-};
-
-/// For Services without a selector, whose endpoints are created by users.
-pub(crate) const MIRRORING: Stateless = Stateless {
-    name: "endpointslice-mirroring-controller",
-    watches: &[Kind::Service, Kind::Endpoints, Kind::EndpointSlice],
-    affected: |_, change, keys| match change.kind {
-        Kind::EndpointSlice => service_of(change, keys),
-        _ => keys.push(change.key()),
-    },
-    plan: plan_mirrored,
-};
-
-fn service_of(change: &Change<'_>, keys: &mut Vec<Key>) {
-    let meta = change.meta();
-    keys.extend(meta.label(SERVICE_NAME).map(|service| Key::new(meta.namespace(), service)));
+#[derive(Default)]
+pub(crate) struct EndpointSliceController {
+    /// Services whose hints follow the CPUs of the zones.
+    balanced: Mutex<BTreeSet<Key>>,
 }
 
-/// Endpoints with the same address family and ports, by a name that does not depend on their state.
-struct Group {
-    family: &'static str,
-    ports: Vec<Value>,
-    endpoints: BTreeMap<String, Value>,
-}
-
-/// Common data of all slices of a service.
-struct Slices<'a, O> {
-    service: &'a str,
-    manager: &'static str,
-    owner: O,
-    labels: Value,
-    trigger: Option<String>,
-}
-
-fn family(address: &str) -> &'static str {
-    match address.parse::<IpAddr>() {
-        Ok(IpAddr::V4(_)) => "IPv4",
-        Ok(IpAddr::V6(_)) => "IPv6",
-        Err(_) => "FQDN",
+impl Controller for EndpointSliceController {
+    fn name(&self) -> &'static str {
+        "endpointslice-controller"
     }
-}
 
-fn add(groups: &mut Vec<Group>, family: &'static str, mut ports: Vec<Value>, name: String, endpoint: Value) {
-    // As the server stores them, so that their slice is recognized: a port without a name has an empty one.
-    for port in &mut ports {
-        let mut port = discoveryv1::EndpointPortMut::of(port);
-        let name = port.view().name().unwrap_or_default().to_owned();
-        port.name().set(name);
+    fn watches(&self) -> &'static [Kind] {
+        &[Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Node]
     }
-    let known = groups.iter_mut().find(|group| group.family == family && group.ports == ports);
-    match known {
-        Some(group) => drop(group.endpoints.insert(name, endpoint)),
-        None => groups.push(Group { family, ports, endpoints: BTreeMap::from([(name, endpoint)]) }),
-    }
-}
 
-fn plan_selected(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let Some(service) = cache.get::<Service>(&key.namespace, &key.name) else { return Plan::default() };
-    if !selects(service) || service.spec().type_() == "ExternalName" || service.is_terminating() {
-        return Plan::default();
+    fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        if let Some(node) = change.of::<Node>() {
+            if node.old.is_none() {
+                cache.pods_on(change.meta().name()).for_each(|pod| endpoints::services_of(cache, pod, keys));
+            }
+            if node.differs(|node| (node.is_true("Ready"), zone(node))) {
+                keys.extend(self.balanced.get_mut().iter().cloned());
+            }
+            return;
+        }
+        match change.kind {
+            Kind::Pod => endpoints::services(cache, change, keys),
+            Kind::EndpointSlice => services_named(change, keys),
+            _ => keys.push(change.key()),
+        }
     }
-    let families: Vec<&str> = service.spec().ip_families().iter().collect();
-    let mut groups = Vec::new();
-    let selector = selectors::of_map(service.spec().selector());
-    let pods = backends(cache, service, &selector, true);
-    for &pod in &pods {
-        let ports = ports(service, pod);
-        for address in addresses(pod) {
-            let family = family(address);
-            if families.is_empty() || families.contains(&family) {
-                add(
-                    &mut groups,
-                    family,
-                    ports.clone(),
-                    pod.meta().uid().to_owned(),
-                    endpoint(cache, service, pod, address),
-                );
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        let service = context.cache.get::<Service>(&key.namespace, &key.name);
+        match service.filter(|service| endpoints::selects_pods(*service)) {
+            Some(service) => self.plan_service(context, service),
+            None => {
+                self.balanced.lock().remove(key);
+                Plan::default()
             }
         }
     }
-    // Each family of the Service has a slice, even an empty one.
-    for family in ["IPv4", "IPv6"] {
-        let is_wanted = families.contains(&family) || groups.is_empty() && families.is_empty();
-        if is_wanted && !groups.iter().any(|group| group.family == family) {
-            groups.push(Group { family, ports: Vec::new(), endpoints: BTreeMap::new() });
+}
+
+impl EndpointSliceController {
+    fn plan_service(&self, context: &Context<'_>, service: Service<'_>) -> Plan {
+        let (cache, mut plan) = (context.cache, Plan::default());
+        let has_node = |pod: &Pod<'_>| {
+            service.spec().publish_not_ready_addresses()
+                || cache.get::<Node>("", pod.spec().node_name()).is_some()
+        };
+        let (pods, skipped): (Vec<_>, Vec<_>) =
+            endpoints::backends(cache, service, true).into_iter().partition(has_node);
+        let mut known = known_slices(cache, &service.key(), MANAGER);
+        known.retain(|slice| !slice.is_terminating());
+        let trigger = endpoints::trigger(service, &pods, known.iter().map(|slice| slice.meta()), context.now);
+        let labels = writes::labels(service.meta().name(), MANAGER, endpoints::labels(service));
+        let is_owned = |slice: EndpointSlice<'_>| {
+            slice.meta().owner_references().any(|owner| owner.uid == service.meta().uid())
+        };
+        let mut writes = Writes::default();
+        let families = Some(endpoints::families(service)).filter(|families| !families.is_empty());
+        for family in families.unwrap_or_else(|| vec!["IPv4", "IPv6"]) {
+            let own =
+                known.extract_if(.., |slice| slice.address_type() == family && is_owned(*slice)).collect();
+            let (mut drafts, obsolete) = packing::pack(own, groups(cache, service, &pods, family), &labels);
+            plan.actions.extend(self.set_hints(cache, service, family, &mut drafts));
+            writes.obsolete.extend(obsolete);
+            for Draft { old, ports, endpoints, .. } in drafts {
+                let endpoints = Value::Array(endpoints);
+                match old {
+                    Some(old) => writes.changed.extend(updated(old, &labels, endpoints)),
+                    None => writes.new.push(new_slice(service, &labels, family, ports, endpoints)),
+                }
+            }
+        }
+        writes.obsolete.extend(known);
+        for slice in writes.new.iter_mut().chain(&mut writes.changed) {
+            endpoints::set_trigger(slice, trigger.as_ref());
+        }
+        let actions = writes.into_actions(!service.is_terminating(), is_owned);
+        plan.actions.extend(warning(service, &skipped, context.failure, &actions));
+        plan.actions.extend(actions);
+        plan
+    }
+
+    /// Returns the event about hints that follow the CPUs of the zones.
+    fn set_hints(
+        &self,
+        cache: &Cache,
+        service: Service<'_>,
+        family: &str,
+        drafts: &mut [Draft<'_>],
+    ) -> Option<Action> {
+        let mut balanced = self.balanced.lock();
+        let disabled = |why: &str| {
+            Action::warning(service, "TopologyAwareHintsDisabled", format!("{why}, addressType: {family}"))
+        };
+        if !hints::asks_for_balance(service) {
+            hints::prefer_near(drafts, service.spec().traffic_distribution());
+            return balanced
+                .remove(&service.key())
+                .then(|| disabled("Topology Aware Hints has been disabled"));
+        }
+        if let Err(why) = hints::balance(cache, drafts) {
+            hints::prefer_near(drafts, None);
+            balanced.remove(&service.key());
+            return Some(disabled(&why.to_string()));
+        }
+        let text = format!("Topology Aware Hints has been enabled, addressType: {family}");
+        balanced.insert(service.key()).then(|| Action::event(service, "TopologyAwareHintsEnabled", text))
+    }
+}
+
+fn zone(node: Node<'_>) -> Option<&str> {
+    node.meta().label(ZONE).filter(|zone| !zone.is_empty())
+}
+
+fn groups(cache: &Cache, service: Service<'_>, pods: &[Pod<'_>], family: &str) -> Groups {
+    let mut groups = Groups::new();
+    for &pod in pods {
+        if let Some(address) = endpoints::address(pod, family) {
+            packing::group(&mut groups, endpoints::ports(service, pod))
+                .insert(endpoint(cache, service, pod, &address));
         }
     }
-    let mut slices = Slices {
-        service: &key.name,
-        manager: "endpointslice-controller.k8s.io",
-        owner: service,
-        labels: labels(service),
-        trigger: None,
-    };
-    slices.trigger = trigger(
-        service,
-        &pods,
-        known(cache, key, slices.manager).into_iter().map(EndpointSlice::meta),
-        context.now,
-    );
-    slices.reconcile(cache, groups)
+    groups
 }
 
 fn endpoint(cache: &Cache, service: Service<'_>, pod: Pod<'_>, address: &str) -> Value {
@@ -155,146 +171,56 @@ fn endpoint(cache: &Cache, service: Service<'_>, pod: Pod<'_>, address: &str) ->
     if let Some(host) = host_name(service, pod) {
         EndpointMut::of(&mut endpoint).hostname().set(host);
     }
-    let zone = cache.get::<Node>("", node).and_then(|node| node.meta().label(ZONE));
-    if let Some(zone) = zone {
+    if let Some(zone) = cache.get::<Node>("", node).and_then(zone) {
         EndpointMut::of(&mut endpoint).zone().set(zone);
-    }
-    // Hints make kube-proxy prefer near endpoints. Source: upstream's `trafficdist`.
-    let distribution = service.spec().traffic_distribution().unwrap_or_default();
-    if ready && matches!(distribution, "PreferClose" | "PreferSameZone" | "PreferSameNode") {
-        if let Some(zone) = zone {
-            EndpointMut::of(&mut endpoint).hints().for_zones().set_json(json!([{"name": zone}]));
-        }
-        if distribution == "PreferSameNode" && !node.is_empty() {
-            EndpointMut::of(&mut endpoint).hints().for_nodes().set_json(json!([{"name": node}]));
-        }
     }
     endpoint
 }
 
-fn plan_mirrored(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let service = cache.get::<Service>(&key.namespace, &key.name);
-    let endpoints = cache.get::<Endpoints>(&key.namespace, &key.name);
-    let is_mirrored = |endpoints: &Endpoints<'_>| {
-        let meta = endpoints.meta();
-        let is_lock = meta.annotation("control-plane.alpha.kubernetes.io/leader").is_some();
-        service.is_some_and(|service| !selects(service))
-            && !is_lock
-            && meta.label(SKIP_MIRROR) != Some("true")
-    };
-    let Some(endpoints) = endpoints.filter(is_mirrored) else {
-        let stale = known(cache, key, MIRRORING_MANAGER).into_iter();
-        return Plan { actions: stale.map(Action::delete).collect(), wake_ms: None };
-    };
-    let mut groups = Vec::new();
-    for subset in endpoints.subsets() {
-        let ports = subset.ports().as_slice().to_vec();
-        for (addresses, ready) in [(subset.addresses(), true), (subset.not_ready_addresses(), false)] {
-            for address in addresses {
-                let ip = address.ip();
-                let mut endpoint = json!({"addresses": [ip], "conditions": {"ready": ready}});
-                let mut fields = EndpointMut::of(&mut endpoint);
-                if !address.hostname().is_empty() {
-                    fields.hostname().set(address.hostname());
-                }
-                if let Some(node) = address.node_name() {
-                    fields.node_name().set(node);
-                }
-                fields.target_ref().set_json(address.target_ref().json().clone());
-                add(&mut groups, family(ip), ports.clone(), name(Endpoint::of(&endpoint)), endpoint);
-            }
-        }
+/// `None` if the slice has these labels and endpoints.
+fn updated(slice: EndpointSlice<'_>, labels: &Value, endpoints: Value) -> Option<Value> {
+    if slice.endpoints().is_same(&endpoints) && slice.object_meta().labels().is_same(labels) {
+        return None;
     }
-    let labels = endpoints.meta().labels().filter(|(key, _)| *key != HEADLESS).collect();
-    let slices =
-        Slices { service: &key.name, manager: MIRRORING_MANAGER, owner: endpoints, labels, trigger: None };
-    slices.reconcile(cache, groups)
+    let mut changed = slice.to_json();
+    EndpointSliceMut::of(&mut changed).endpoints().set_json(endpoints);
+    object_meta_mut(&mut changed).labels().set_json(labels.clone());
+    Some(changed)
 }
 
-/// The existing slices of a service that `manager` has made.
-fn known<'w>(cache: &'w Cache, service: &Key, manager: &str) -> Vec<EndpointSlice<'w>> {
-    let is_own = |slice: &EndpointSlice<'_>| {
-        let meta = slice.meta();
-        meta.label(SERVICE_NAME) == Some(&*service.name)
-            && meta.label(MANAGED_BY) == Some(manager)
-            && meta.deletion_timestamp().is_none()
+/// Reports pods whose node is missing, and the write that was refused in the last plan and is tried again.
+fn warning(
+    service: Service<'_>,
+    skipped: &[Pod<'_>],
+    failure: Option<&Failure>,
+    actions: &[Action],
+) -> Option<Action> {
+    let whose = format!("for Service {}/{}", service.meta().namespace(), service.meta().name());
+    let skipping = |pod: &Pod<'_>| {
+        format!("skipping Pod {} {whose}: Node {} Not Found", pod.meta().name(), pod.spec().node_name())
     };
-    cache.in_namespace::<EndpointSlice>(&service.namespace).filter(is_own).collect()
-}
-
-impl<'a, O: Object<'a>> Slices<'_, O> {
-    fn reconcile(mut self, cache: &Cache, mut groups: Vec<Group>) -> Plan {
-        self.labels[SERVICE_NAME] = json!(self.service);
-        self.labels[MANAGED_BY] = json!(self.manager);
-        let mut known = known(cache, &self.owner.key(), self.manager);
-        let (mut changed, mut created, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        for group in &mut groups {
-            let fits = |slice: &EndpointSlice<'_>| {
-                slice.address_type() == group.family && slice.ports().is_same(&json!(group.ports))
-            };
-            let (own, others) = known.into_iter().partition::<Vec<_>, _>(fits);
-            known = others;
-            let mut filled: Vec<(EndpointSlice<'_>, Vec<Value>)> = Vec::new();
-            for slice in own {
-                let kept =
-                    slice.endpoints().iter().filter_map(|endpoint| group.endpoints.remove(&name(endpoint)));
-                filled.push((slice, kept.collect()));
-            }
-            let mut new = std::mem::take(&mut group.endpoints).into_values();
-            let is_first = filled.is_empty();
-            let kept = filled.iter().map(|(_, endpoints)| endpoints.len()).sum::<usize>() + new.len();
-            for (position, (slice, mut endpoints)) in filled.into_iter().enumerate() {
-                let room = ENDPOINTS_MAX.saturating_sub(endpoints.len());
-                endpoints.extend(new.by_ref().take(room));
-                if endpoints.is_empty() && (kept > 0 || position > 0) {
-                    deleted.push(Action::delete(slice));
-                } else {
-                    changed.extend(self.update(slice, endpoints));
-                }
-            }
-            let rest: Vec<Value> = new.collect();
-            if rest.is_empty() && is_first {
-                created.push(self.create(group, &[]));
-            }
-            created.extend(rest.chunks(ENDPOINTS_MAX).map(|endpoints| self.create(group, endpoints)));
-        }
-        deleted.extend(known.into_iter().map(Action::delete));
-        changed.append(&mut created);
-        changed.append(&mut deleted);
-        changed.into()
+    let mut errors: Vec<String> = skipped.iter().map(skipping).collect();
+    if let Some(failure) = failure.filter(|failure| !failure.conflict) {
+        let write = actions.iter().find_map(|action| match (failure.verb, action) {
+            (Verb::Create, Action::Create { .. }) => Some("create".to_owned()),
+            (Verb::Update, Action::Update { object, .. }) => Some(format!("update {}", Key::of(object).name)),
+            (Verb::Delete, Action::Delete { object, .. }) => Some(format!("delete {}", Key::of(object).name)),
+            _ => None,
+        });
+        errors.extend(
+            write.map(|write| format!("failed to {write} EndpointSlice {whose}: {}", failure.message)),
+        );
     }
-
-    fn update(&self, slice: EndpointSlice<'_>, endpoints: Vec<Value>) -> Option<Action> {
-        let endpoints = json!(endpoints);
-        if slice.endpoints().is_same(&endpoints) && slice.object_meta().labels().is_same(&self.labels) {
-            return None;
-        }
-        let mut changed = slice.to_json();
-        EndpointSliceMut::of(&mut changed).endpoints().set_json(endpoints);
-        object_meta_mut(&mut changed).labels().set_json(self.labels.clone());
-        set_trigger(&mut changed, self.trigger.as_ref());
-        Some(Action::update(Kind::EndpointSlice, changed))
-    }
-
-    fn create(&self, group: &Group, endpoints: &[Value]) -> Action {
-        let mut slice = self.owner.new_dependent(Kind::EndpointSlice, "");
-        object_meta_mut(&mut slice).generate_name().set(format!("{}-", self.service));
-        object_meta_mut(&mut slice).labels().set_json(self.labels.clone());
-        set_trigger(&mut slice, self.trigger.as_ref());
-        EndpointSliceMut::of(&mut slice).address_type().set(group.family);
-        EndpointSliceMut::of(&mut slice).endpoints().set_json(json!(endpoints));
-        EndpointSliceMut::of(&mut slice).ports().set_json(json!(group.ports));
-        Action::create(Kind::EndpointSlice, slice)
-    }
-}
-
-/// The name of an endpoint within its group.
-fn name(endpoint: Endpoint<'_>) -> String {
-    match endpoint.target_ref().uid() {
-        "" => endpoint.addresses().first().unwrap_or_default().to_owned(),
-        uid => uid.to_owned(),
-    }
+    let errors = match &errors[..] {
+        [] => return None,
+        [one] => one.clone(),
+        several => format!("[{}]", several.join(", ")),
+    };
+    Some(Action::warning(
+        service,
+        "FailedToUpdateEndpointSlices",
+        format!("Error updating Endpoint Slices {whose}: {errors}"),
+    ))
 }
 
 #[cfg(test)]
@@ -303,38 +229,17 @@ mod tests {
     use crate::test_cluster::{TestCluster, workload};
 
     #[test]
-    fn a_slice_with_an_unnamed_port_stays_and_gets_hints() {
-        let mut cluster = TestCluster::new(1);
-        cluster.create(Kind::Deployment, workload("web", 1, "web:1")).unwrap();
-        let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
+    fn a_service_has_a_slice_for_each_family_and_for_each_hundred_pods() {
+        let mut cluster = TestCluster::new(2);
+        cluster.create(Kind::ReplicaSet, workload("web", 101, "web:1")).unwrap();
+        cluster.settle();
+        let spec =
+            json!({"selector": {"app": "web"}, "ports": [{"port": 80}], "ipFamilies": ["IPv6", "IPv4"]});
         cluster.create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": spec})).unwrap();
         cluster.settle();
-        let before = cluster.uids(Kind::EndpointSlice);
-        cluster
-            .change(Kind::Service, "web", |web| web["spec"]["trafficDistribution"] = json!("PreferSameNode"));
-        cluster.settle();
-        assert_eq!(cluster.uids(Kind::EndpointSlice), before);
-        let slice = cluster.cache.all::<EndpointSlice>().next().unwrap();
-        assert_eq!(*slice.ports().json(), json!([{"name": "", "port": 80, "protocol": "TCP"}]));
-        assert_eq!(
-            *slice.endpoints().first().unwrap().hints().json(),
-            json!({"forNodes": [{"name": "node-1"}]})
-        );
-    }
-
-    #[test]
-    fn mirrored_slices_are_deleted_when_the_service_gets_a_selector() {
-        let mut cluster = TestCluster::new(0);
-        let ports = json!([{"port": 80}]);
-        cluster
-            .create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": {"ports": ports}}))
-            .unwrap();
-        let subsets = json!([{"addresses": [{"ip": "192.0.2.7"}], "ports": ports}]);
-        cluster.create(Kind::Endpoints, json!({"metadata": {"name": "web"}, "subsets": subsets})).unwrap();
-        cluster.settle();
-        assert_eq!(known(&cluster.cache, &Key::new("d", "web"), MIRRORING_MANAGER).len(), 1);
-        cluster.change(Kind::Service, "web", |web| web["spec"]["selector"] = json!({"app": "web"}));
-        cluster.settle();
-        assert_eq!(known(&cluster.cache, &Key::new("d", "web"), MIRRORING_MANAGER).len(), 0);
+        let slices = cluster.cache.all::<EndpointSlice>();
+        let mut sizes: Vec<_> = slices.map(|slice| (slice.address_type(), slice.endpoints().len())).collect();
+        sizes.sort_unstable();
+        assert_eq!(sizes, [("IPv4", 1), ("IPv4", 100), ("IPv6", 0)]);
     }
 }

@@ -2,11 +2,10 @@
 //!
 //! Source of rules: upstream's `pkg/controller/endpoint`.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use apimachinery::meta::Meta;
-use apimachinery::selector::LabelSelector;
 use apimachinery::views::corev1::{
     EndpointAddressMut, EndpointPortMut, Endpoints, EndpointsMut, Pod, Service,
 };
@@ -16,28 +15,63 @@ use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
 use serde_json::json;
 
+use super::subsets;
 use crate::selectors;
 
-pub(super) const HEADLESS: &str = "service.kubernetes.io/headless";
+const HEADLESS: &str = "service.kubernetes.io/headless";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Says when the change happened that the endpoints follow. kube-proxy measures its delay by it.
-const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+pub(super) const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// Older changes are in the endpoints already.
 const TRIGGER_AGE_S_MAX: i64 = 30;
-/// Source: upstream `maxCapacity`.
-const ADDRESSES_MAX: usize = 1000;
 
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "endpoints-controller",
-    watches: &[Kind::Service, Kind::Pod, Kind::Endpoints],
-    affected: |cache, change, keys| match change.kind {
-        Kind::Pod => services(cache, change, keys),
-        _ => keys.push(change.key()),
-    },
-    plan,
-};
+#[derive(Default)]
+pub(crate) struct EndpointsController {
+    /// Endpoints whose Service was deleted. They follow it, whoever has written them.
+    abandoned: BTreeSet<Key>,
+}
+
+impl Controller for EndpointsController {
+    fn name(&self) -> &'static str {
+        "endpoints-controller"
+    }
+
+    fn watches(&self) -> &'static [Kind] {
+        &[Kind::Service, Kind::Pod, Kind::Endpoints]
+    }
+
+    fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        if change.kind == Kind::Pod {
+            return services(cache, change, keys);
+        }
+        let key = change.key();
+        if change.old.is_none() || change.new.is_none() {
+            self.abandoned.remove(&key);
+        }
+        if change.kind == Kind::Service
+            && change.new.is_none()
+            && cache.get_json(Kind::Endpoints, &key).is_some()
+        {
+            self.abandoned.insert(key.clone());
+        }
+        keys.push(key);
+    }
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        let known = context.cache.get::<Endpoints>(&key.namespace, &key.name);
+        match (context.cache.get::<Service>(&key.namespace, &key.name), known) {
+            (Some(service), _) if selects_pods(service) => plan(context, service, known),
+            (None, Some(known))
+                if self.abandoned.contains(key) || known.meta().label(MANAGED_BY) == Some(MANAGER) =>
+            {
+                Action::delete(known).into()
+            }
+            _ => Plan::default(),
+        }
+    }
+}
 
 /// Services that are affected by a change of a pod.
 pub(super) fn services(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
@@ -54,19 +88,20 @@ pub(super) fn services(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) 
             )
         })
     };
-    if !change.of().is_some_and(is_relevant) {
-        return;
-    }
-    for service in cache.in_namespace::<Service>(change.meta().namespace()) {
-        let selector = selectors::of_map(service.spec().selector());
-        if change.versions().any(|pod| selector.matches_object(pod)) {
-            keys.push(service.key());
-        }
+    if change.of().is_some_and(is_relevant) {
+        change.versions().for_each(|pod| services_of(cache, Pod::of(pod), keys));
     }
 }
 
-pub(super) fn selects(service: Service<'_>) -> bool {
-    !service.spec().selector().is_empty()
+pub(super) fn services_of(cache: &Cache, pod: Pod<'_>, keys: &mut Vec<Key>) {
+    let services = cache.in_namespace::<Service>(pod.meta().namespace());
+    let selecting =
+        services.filter(|service| selectors::of_map(service.spec().selector()).matches_object(pod.json()));
+    keys.extend(selecting.map(Service::key));
+}
+
+pub(super) fn selects_pods(service: Service<'_>) -> bool {
+    !service.spec().selector().is_empty() && service.spec().type_() != "ExternalName"
 }
 
 fn is_headless(service: Service<'_>) -> bool {
@@ -84,13 +119,8 @@ pub(super) fn labels(service: Service<'_>) -> Value {
 }
 
 /// Pods with an address that match the service's selector; terminating ones only for slices.
-pub(super) fn backends<'a>(
-    cache: &'a Cache,
-    service: Service<'_>,
-    selector: &LabelSelector,
-    with_terminating: bool,
-) -> Vec<Pod<'a>> {
-    let pods = cache.pods_matching(service.meta().namespace(), selector);
+pub(super) fn backends<'a>(cache: &'a Cache, service: Service<'_>, with_terminating: bool) -> Vec<Pod<'a>> {
+    let pods = cache.pods_matching(service.meta().namespace(), &selectors::of_map(service.spec().selector()));
     let serves = |pod: &Pod<'_>| {
         !pod.is_finished() && !pod.status().pod_ip().is_empty() && (with_terminating || !pod.is_terminating())
     };
@@ -119,8 +149,24 @@ pub(super) fn set_trigger(object: &mut Value, trigger: Option<&String>) {
     }
 }
 
-pub(super) fn addresses(pod: Pod<'_>) -> impl Iterator<Item = &str> {
-    pod.status().pod_ips().iter().map(|ip| ip.ip())
+/// The IP family of an address, and its canonical text.
+pub(super) fn parse_address(text: &str) -> Option<(&'static str, String)> {
+    let address = text.parse::<IpAddr>().ok()?.to_canonical();
+    Some((if address.is_ipv4() { "IPv4" } else { "IPv6" }, address.to_string()))
+}
+
+pub(super) fn address(pod: Pod<'_>, family: &str) -> Option<String> {
+    let mut addresses = pod.status().pod_ips().iter().filter_map(|ip| parse_address(ip.ip()));
+    addresses.find(|(its_family, _)| *its_family == family).map(|(_, address)| address)
+}
+
+/// The IP families of a service, the primary one first; none for a headless one that names none.
+pub(super) fn families(service: Service<'_>) -> Vec<&str> {
+    let mut families: Vec<&str> = service.spec().ip_families().iter().collect();
+    if families.is_empty() {
+        families.extend(parse_address(service.spec().cluster_ip()).map(|(family, _)| family));
+    }
+    families
 }
 
 pub(super) fn target(pod: Pod<'_>) -> Value {
@@ -163,80 +209,101 @@ fn container_port(pod: Pod<'_>, name: &str, protocol: &str) -> Option<i64> {
     matching.next().map(|port| port.container_port())
 }
 
-fn plan(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let known = cache.get::<Endpoints>(&key.namespace, &key.name);
-    let Some(service) = cache.get::<Service>(&key.namespace, &key.name) else {
-        let ours = known.filter(|known| known.meta().label(MANAGED_BY) == Some(MANAGER));
-        return ours.map(|known| Action::delete(known).into()).unwrap_or_default();
-    };
-    if !selects(service) || service.spec().type_() == "ExternalName" {
-        return Plan::default();
-    }
-    let selector = selectors::of_map(service.spec().selector());
-    let all = backends(cache, service, &selector, service.spec().publish_not_ready_addresses());
+fn plan(context: &Context<'_>, service: Service<'_>, known: Option<Endpoints<'_>>) -> Plan {
+    let pods = backends(context.cache, service, service.spec().publish_not_ready_addresses());
     let mut labels = labels(service);
     labels[MANAGED_BY] = json!(MANAGER);
-    let is_truncated = all.len() > ADDRESSES_MAX;
-    let trigger = trigger(service, &all, known.into_iter().map(Endpoints::meta), context.now);
-    let subsets = json!(subsets(service, all.into_iter().take(ADDRESSES_MAX)));
-    let mut wanted = match known {
-        Some(known) if known.subsets().is_same(&subsets) && known.object_meta().labels().is_same(&labels) => {
-            return Plan::default();
-        }
-        Some(known) => known.to_json(),
-        None => {
-            json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": *key.name, "namespace": *key.namespace}})
-        }
+    let of_pods: Vec<Value> = pods.iter().filter_map(|pod| subset(service, *pod)).collect();
+    let mut packed = subsets::repack(&of_pods);
+    let capacity = subsets::truncate(&mut packed).then_some("truncated");
+    let packed = subsets::to_json(packed);
+    let is_current = |known: Endpoints<'_>| {
+        let is_reordered = || subsets::to_json(subsets::repack(known.subsets().as_slice())) == packed;
+        known.object_meta().labels().is_same(&labels)
+            && known.meta().annotation(OVER_CAPACITY) == capacity
+            && (known.subsets().is_same(&packed) || is_reordered())
     };
-    object_meta_mut(&mut wanted).labels().set_json(labels);
-    if is_truncated && known.is_none() {
-        meta::of_mut(&mut wanted).set_annotation(OVER_CAPACITY, "truncated");
+    if known.is_some_and(is_current) {
+        return Plan::default();
     }
-    EndpointsMut::of(&mut wanted).subsets().set_json(subsets);
-    set_trigger(&mut wanted, trigger.as_ref());
+    let (namespace, name) = (service.meta().namespace(), service.meta().name());
+    let empty = || json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": name, "namespace": namespace}});
+    let mut wanted = known.map_or_else(empty, Endpoints::to_json);
+    object_meta_mut(&mut wanted).labels().set_json(labels);
+    match capacity {
+        Some(capacity) => _ = meta::of_mut(&mut wanted).set_annotation(OVER_CAPACITY, capacity),
+        None => _ = meta::of_mut(&mut wanted).remove_annotation(OVER_CAPACITY),
+    }
+    EndpointsMut::of(&mut wanted).subsets().set_json(packed);
+    set_trigger(
+        &mut wanted,
+        trigger(service, &pods, known.into_iter().map(Endpoints::meta), context.now).as_ref(),
+    );
+    let mut plan = Plan::default();
+    if let Some(failure) = context.failure.filter(|failure| !failure.conflict) {
+        let (reason, what) = match known {
+            Some(_) => ("FailedToUpdateEndpoint", "update endpoint"),
+            None => ("FailedToCreateEndpoint", "create endpoint for service"),
+        };
+        let text = format!("Failed to {what} {namespace}/{name}: {}", failure.message);
+        plan.push(Action::warning(Endpoints::of(&wanted), reason, text));
+    }
     let write = if known.is_some() { Action::update } else { Action::create };
-    write(Kind::Endpoints, wanted).into()
+    plan.push(write(Kind::Endpoints, wanted));
+    plan
 }
 
-/// Pods with the same ports share a subset.
-fn subsets<'a>(service: Service<'_>, pods: impl Iterator<Item = Pod<'a>>) -> Vec<Value> {
-    let mut groups: BTreeMap<String, (Vec<Value>, Vec<Value>, Vec<Value>)> = BTreeMap::new();
-    let mut pods: Vec<Pod<'_>> = pods.collect();
-    pods.sort_by_key(|pod| (pod.status().pod_ip().parse::<IpAddr>().ok(), pod.meta().uid().to_owned()));
-    for pod in pods {
-        let ports = ports(service, pod);
-        if ports.is_empty() && !service.spec().ports().is_empty() {
-            continue;
-        }
-        let mut address = json!({"ip": pod.status().pod_ip(), "nodeName": pod.spec().node_name(), "targetRef": target(pod)});
-        if let Some(host) = host_name(service, pod) {
-            EndpointAddressMut::of(&mut address).hostname().set(host);
-        }
-        let group = groups.entry(json!(ports).to_string()).or_insert_with(|| (ports, Vec::new(), Vec::new()));
-        if pod.is_ready() || service.spec().publish_not_ready_addresses() {
-            group.1.push(address);
-        } else {
-            group.2.push(address);
-        }
-    }
-    let subset = |(ports, ready, unready): (Vec<Value>, Vec<Value>, Vec<Value>)| {
-        let mut subset = json!({});
-        for (field, items) in [("addresses", ready), ("notReadyAddresses", unready), ("ports", ports)] {
-            if !items.is_empty() {
-                subset[field] = json!(items);
-            }
-        }
-        subset
+/// A subset with only this pod, unless it has no address of the service's primary family or none of its ports.
+fn subset(service: Service<'_>, pod: Pod<'_>) -> Option<Value> {
+    let ip = match families(service).first() {
+        Some(family) => address(pod, family)?,
+        None => parse_address(pod.status().pod_ip())?.1,
     };
-    groups.into_values().map(subset).collect()
+    let ports = ports(service, pod);
+    if ports.is_empty() && !service.spec().ports().is_empty() {
+        return None;
+    }
+    let mut address = json!({"ip": ip, "nodeName": pod.spec().node_name(), "targetRef": target(pod)});
+    if let Some(host) = host_name(service, pod) {
+        EndpointAddressMut::of(&mut address).hostname().set(host);
+    }
+    Some(match pod.is_ready() || service.spec().publish_not_ready_addresses() {
+        true => json!({"addresses": [address], "ports": ports}),
+        false => json!({"notReadyAddresses": [address], "ports": ports}),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use kubeclient::ObjectText;
+
     use super::*;
+
+    #[test]
+    fn the_annotation_about_capacity_comes_and_goes_with_the_pods() {
+        let service = json!({"metadata": {"name": "web", "namespace": "d"},
+            "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}});
+        let pod = |number: usize| {
+            let ip = format!("10.1.{}.{}", number / 250, number % 250);
+            Arc::new(
+                json!({"metadata": {"name": number.to_string(), "namespace": "d", "labels": {"app": "web"}},
+                "status": {"podIP": ip, "podIPs": [{"ip": ip}]}}),
+            )
+        };
+        let mut known = json!({"metadata": {"name": "web", "namespace": "d"}});
+        for (count, expected) in [(1000, None), (1001, Some("truncated")), (1000, None)] {
+            let mut cache = Cache::default();
+            (0..count).for_each(|number| cache.apply(Kind::Pod, ObjectText::of(&pod(number)), 0));
+            let context = Context { cache: &cache, now: Now::default(), failure: None };
+            let write = plan(&context, Service::of(&service), Some(Endpoints::of(&known))).actions.pop();
+            let Some(Action::Update { object, .. }) = write else { panic!("no update for {count} pods") };
+            known = object;
+            assert_eq!(meta::of(&known).annotation(OVER_CAPACITY), expected);
+            assert!(plan(&context, Service::of(&service), Some(Endpoints::of(&known))).is_idle());
+        }
+    }
 
     #[test]
     fn endpoints_tell_the_first_change_that_they_follow() {

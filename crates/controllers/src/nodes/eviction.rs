@@ -1,40 +1,45 @@
 //! Evicts pods: first the condition `DisruptionTarget`, then the deletion.
 
 use apimachinery::Value;
-use apimachinery::views::corev1::{Pod, PodMut};
+use apimachinery::views::corev1::{Pod, PodConditionMut, PodMut};
 use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
 
-/// The reason for an eviction, for the pod's condition and an event.
+const DISRUPTION_TARGET: &str = "DisruptionTarget";
+
+/// What the condition of a disrupted pod says.
 pub(crate) struct Cause {
     pub(crate) reason: &'static str,
     pub(crate) message: &'static str,
-    pub(crate) event: &'static str,
+    pub(crate) has_observed_generation: bool,
 }
 
-/// Marks pods, and deletes them afterwards.
+/// Reports, marks and deletes the pods, except those that were evicted for this cause already.
 pub(crate) fn evict(
     pods: &[Pod<'_>],
     cause: &Cause,
     now: Now,
-    text: impl Fn(Pod<'_>) -> String,
+    event: impl Fn(Pod<'_>) -> Action,
 ) -> Vec<Action> {
-    let unmarked = pods.iter().filter(|pod| pod.condition("DisruptionTarget").is_none());
-    let mark = |pod: &Pod<'_>| Action::status(Kind::Pod, disrupted(*pod, cause.reason, cause.message, now));
-    let marks: Vec<Action> = unmarked.map(mark).collect();
-    if !marks.is_empty() {
-        return marks;
-    }
-    let end = |pod: &Pod<'_>| [Action::event(*pod, cause.event, text(*pod)), Action::delete(*pod)];
-    pods.iter().flat_map(end).collect()
+    let is_marked = |pod: &Pod<'_>| {
+        pod.condition(DISRUPTION_TARGET)
+            .is_some_and(|known| known.status() == "True" && known.reason() == cause.reason)
+    };
+    let open = || pods.iter().copied().filter(|pod| !pod.is_terminating() || !is_marked(pod));
+    let marks =
+        open().filter(|pod| !is_marked(pod)).map(|pod| Action::status(Kind::Pod, disrupted(pod, cause, now)));
+    open().map(event).chain(marks).chain(open().map(Action::delete)).collect()
 }
 
 /// The pod with the condition `DisruptionTarget`.
-pub(crate) fn disrupted(pod: Pod<'_>, reason: &str, message: &str, now: Now) -> Value {
-    let mut changed = pod.to_json();
-    let mut known = pod.copy_conditions();
-    conditions::set(&mut known, conditions::condition("DisruptionTarget", "True", reason, message, now));
+pub(crate) fn disrupted(pod: Pod<'_>, cause: &Cause, now: Now) -> Value {
+    let mut condition = conditions::condition(DISRUPTION_TARGET, "True", cause.reason, cause.message, now);
+    if cause.has_observed_generation {
+        PodConditionMut::of(&mut condition).observed_generation().set(pod.meta().generation());
+    }
+    let (mut changed, mut known) = (pod.to_json(), pod.copy_conditions());
+    conditions::set(&mut known, condition);
     PodMut::of(&mut changed).status().conditions().set_json(json!(known));
     changed
 }

@@ -5,16 +5,20 @@
 //! would mark it as unknown. Source of rules and texts: upstream's `pkg/controller/nodelifecycle`.
 //! Not here: pods on tainted nodes (taint_eviction.rs).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::Value;
-use apimachinery::views::corev1::{Node, NodeCondition, NodeConditionMut, NodeMut, Pod, PodMut, Taint};
-use reconciler::conditions;
+use apimachinery::views::coordinationv1::Lease;
+use apimachinery::views::corev1::{Node, NodeConditionMut, NodeMut, Pod, PodMut, Taint};
+use apimachinery::{Value, meta};
 use reconciler::prelude::*;
+use reconciler::{Versions, conditions};
 use serde_json::json;
 
-/// Source: upstream's default of `--node-monitor-grace-period`.
+use super::pending_events::PendingEvents;
+
+/// Source: upstream's defaults of `--node-monitor-grace-period` and `--node-startup-grace-period`.
 const GRACE_MS: u64 = 50_000;
+const STARTUP_GRACE_MS: u64 = 60_000;
 /// Pauses between nodes whose pods are evicted, normally and if most nodes of a large zone are lost. Source: upstream's
 /// defaults of `--node-eviction-rate`, `--secondary-node-eviction-rate`, `--unhealthy-zone-threshold`,
 /// `--large-cluster-size-threshold`.
@@ -23,6 +27,18 @@ const SLOW_EVICTION_PAUSE_S: i64 = 100;
 const DISRUPTED_PERCENT: usize = 55;
 const LARGE: usize = 50;
 const LEASES: &str = "kube-node-lease";
+/// The label of nodes whose state says nothing about that of their zone.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
+/// The reason of conditions that this controller has made unknown.
+const SILENT: &str = "NodeStatusUnknown";
+/// Labels, each with the deprecated one that follows it.
+const FOLLOWED_LABELS: [(&str, &str); 2] =
+    [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
+/// Region and zone, each with the deprecated label that comes first.
+const ZONE_LABELS: [(&str, &str); 2] = [
+    ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"),
+    ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"),
+];
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
@@ -36,10 +52,17 @@ const CONDITION_TAINTS: &[(&str, &str, &str)] = &[
     ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
 ];
 
+/// Keys with a namespace are pods that may be on a lost node, the others are nodes.
 #[derive(Default)]
 pub(crate) struct NodeLifecycleController {
-    /// By node: status and heartbeat time of its condition `Ready`, and when they arrived.
-    heartbeats: BTreeMap<String, (String, u64)>,
+    /// When each node last had a new heartbeat time or renewed its Lease.
+    heartbeats_ms: BTreeMap<String, u64>,
+    /// Without excluded nodes.
+    ready: BTreeSet<Key>,
+    lost: BTreeSet<Key>,
+    /// When a node last became ready while none was. All nodes got a new grace period then.
+    recovered_ms: u64,
+    events: PendingEvents,
 }
 
 impl Controller for NodeLifecycleController {
@@ -53,88 +76,135 @@ impl Controller for NodeLifecycleController {
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         if let Some(node) = change.of::<Node>() {
-            match node.new {
-                Some(new) => self.observe_heartbeat(new, change.at_ms),
-                None => drop(self.heartbeats.remove(change.meta().name())),
-            }
-            keys.push(change.key());
-            if node
-                .old
-                .is_some_and(|old| old.is_true("Ready") != node.new.is_some_and(|new| new.is_true("Ready")))
+            self.observe_node(cache, node, change.at_ms, keys);
+        } else if let Some(lease) = change.of::<Lease>().filter(|_| change.meta().namespace() == LEASES) {
+            let renewed_us =
+                |lease: Option<Lease<'_>>| lease.map(|lease| lease.spec().renew_time().unix_us());
+            if renewed_us(lease.new) > renewed_us(lease.old)
+                && let Some(heartbeat_ms) = self.heartbeats_ms.get_mut(change.meta().name())
             {
-                // Whether pods are evicted depends on whether any node is ready.
-                keys.extend(cache.all::<Node>().filter(|node| !node.is_true("Ready")).map(Node::key));
+                *heartbeat_ms = change.at_ms;
             }
-        } else if change.kind == Kind::Lease && change.old.is_none() && change.meta().namespace() == LEASES {
             // Renewals are checked when the node's timer ends.
-            keys.push(Key::new("", change.meta().name()));
+            keys.extend(lease.old.is_none().then(|| Key::new("", change.meta().name())));
+        } else if let Some(pod) = change.of::<Pod>()
+            && pod.differs(|pod| pod.spec().node_name())
+            && may_be_ready(pod.latest)
+            && self.lost.contains(&Key::new("", pod.latest.spec().node_name()))
+        {
+            keys.push(change.key());
         }
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan(self.heartbeat_ms(&key.name), context, key)
+        if !key.namespace.is_empty() {
+            return plan_pod(context, key);
+        }
+        let mut plan = self.events.take(key);
+        let Some(node) = context.cache.get::<Node>("", &key.name) else { return plan };
+        match self.grace_left_ms(context, node) {
+            Some(0) if node.condition("Ready").is_none_or(|ready| ready.status() != "Unknown") => {
+                plan.push(Action::status(Kind::Node, silent(node, context.now)));
+                let text = format!("Node {} status is now: NodeNotReady", key.name);
+                plan.actions.extend(node.is_true("Ready").then(|| Action::event(node, "NodeNotReady", text)));
+                return plan;
+            }
+            Some(0) | None => {}
+            Some(left_ms) => plan.wake_in_ms(left_ms),
+        }
+        // If no node is ready, the cause is probably here, and no pod is evicted.
+        let may_evict = is_lost(node) && (!self.ready.is_empty() || !context.cache.all().any(is_counted));
+        let taints = taints(&mut plan, context, node, may_evict);
+        plan.actions.extend(updated(node, taints).map(|node| Action::update(Kind::Node, node)));
+        plan
     }
 }
 
 impl NodeLifecycleController {
-    fn observe_heartbeat(&mut self, node: Node<'_>, now_ms: u64) {
-        let ready = node.condition("Ready").unwrap_or(NodeCondition::of(&Value::Null));
-        let heartbeat = format!("{} {}", ready.status(), ready.last_heartbeat_time().text());
-        let known = self.heartbeats.entry(node.meta().name().to_owned()).or_default();
-        if known.0 != heartbeat {
-            *known = (heartbeat, now_ms);
+    fn observe_node(
+        &mut self,
+        cache: &Cache,
+        versions: Versions<Node<'_>>,
+        now_ms: u64,
+        keys: &mut Vec<Key>,
+    ) {
+        let (node, key) = (versions.latest, versions.latest.key());
+        let name = node.meta().name();
+        let event = |reason: &'static str, text: String| {
+            Action::event(node, reason, format!("Node {name} event: {text}"))
+        };
+        if versions.new.is_none() {
+            self.heartbeats_ms.remove(name);
+            self.events
+                .push(key.clone(), event("RemovingNode", format!("Removing Node {name} from Controller")));
+        } else if versions
+            .differs(|node| node.condition("Ready").map(|ready| ready.last_heartbeat_time().text()))
+        {
+            self.heartbeats_ms.insert(name.to_owned(), now_ms);
         }
+        if versions.old.is_none() {
+            self.events
+                .push(key.clone(), event("RegisteredNode", format!("Registered Node {name} in Controller")));
+        }
+        let had_no_ready = self.ready.is_empty();
+        let is_ready = versions.new.is_some_and(|node| node.is_true("Ready") && is_counted(node));
+        let has_changed = if is_ready { self.ready.insert(key.clone()) } else { self.ready.remove(&key) };
+        if has_changed {
+            // Whether pods are evicted depends on how many nodes are ready.
+            keys.extend(self.lost.iter().cloned());
+        }
+        if had_no_ready && is_ready {
+            self.recovered_ms = now_ms;
+        }
+        match versions.new.is_some_and(is_lost) {
+            true => self.lost.insert(key.clone()),
+            false => self.lost.remove(&key),
+        };
+        // A kubelet that says itself that it is not ready still reports its pods.
+        let is_silent = node
+            .condition("Ready")
+            .is_some_and(|ready| ready.status() == "Unknown" && ready.reason() == SILENT);
+        if is_silent && versions.old.is_none_or(|old| old.is_true("Ready")) {
+            keys.extend(cache.pods_on(name).map(Pod::key));
+        }
+        keys.push(key);
     }
 
-    fn heartbeat_ms(&self, node: &str) -> Option<u64> {
-        self.heartbeats.get(node).map(|(_, at_ms)| *at_ms)
+    /// `None` if the node never sends heartbeats.
+    fn grace_left_ms(&self, context: &Context<'_>, node: Node<'_>) -> Option<u64> {
+        let (name, ready) = (node.meta().name(), node.condition("Ready"));
+        let has_lease = context.cache.seen_ms(Kind::Lease, LEASES, name).is_some();
+        if !has_lease && !ready.is_some_and(|ready| ready.last_heartbeat_time().is_set()) {
+            return None;
+        }
+        let since_ms = self.recovered_ms.max(*self.heartbeats_ms.get(name)?);
+        let grace_ms = if ready.is_some() { GRACE_MS } else { STARTUP_GRACE_MS };
+        Some((since_ms + grace_ms).saturating_sub(context.now.ms))
     }
 }
 
-fn plan(heartbeat_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
-    let Some(node) = context.cache.get::<Node>("", &key.name) else { return Plan::default() };
-    let mut plan = Plan::default();
-    if let Some(silence_ms) = silence_ms(context, node, heartbeat_ms) {
-        if silence_ms < GRACE_MS {
-            plan.wake_in_ms(GRACE_MS - silence_ms);
-        } else if let Some(lost) = lost(node, context.now) {
-            plan.push(Action::status(Kind::Node, lost));
-            let text = format!("Node {} status is now: NodeNotReady", key.name);
-            plan.push(Action::event(node, "NodeNotReady", text));
-            return plan;
-        }
-    }
-    if node.condition("Ready").is_some_and(|ready| ready.status() != "True") {
-        for pod in context.cache.pods_on(&key.name).filter(|pod| pod.is_ready()) {
-            plan.push(Action::status(Kind::Pod, unready(pod, context.now)));
-            plan.push(Action::warning(pod, "NodeNotReady", "Node is not ready".to_owned()));
-        }
-    }
-    taint(&mut plan, context.cache, node, context.now);
-    plan
+fn may_be_ready(pod: Pod<'_>) -> bool {
+    pod.condition("Ready").is_some_and(|ready| ready.status() != "False")
 }
 
-/// Time since the node's last heartbeat; `None` if it never sends any.
-fn silence_ms(context: &Context<'_>, node: Node<'_>, heartbeat_ms: Option<u64>) -> Option<u64> {
-    let (cache, name) = (context.cache, node.meta().name());
-    let renewed_ms = cache.seen_ms(Kind::Lease, LEASES, name);
-    let beats = |condition: NodeCondition<'_>| condition.last_heartbeat_time().is_set();
-    if renewed_ms.is_none() && !node.condition("Ready").is_some_and(beats) {
-        return None;
-    }
-    Some(context.now.ms.saturating_sub(renewed_ms.max(heartbeat_ms).unwrap_or(0)))
+fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
+    let is_on_lost_node = |pod: &Pod<'_>| context.cache.get("", pod.spec().node_name()).is_some_and(is_lost);
+    let pod = context.cache.get::<Pod>(&key.namespace, &key.name);
+    let Some(pod) = pod.filter(|pod| may_be_ready(*pod) && is_on_lost_node(pod)) else {
+        return Plan::default();
+    };
+    let warning = Action::warning(pod, "NodeNotReady", "Node is not ready".to_owned());
+    vec![Action::status(Kind::Pod, unready(pod, context.now)), warning].into()
 }
 
-/// The node with unknown conditions; `None` if it already has them.
-fn lost(node: Node<'_>, now: Now) -> Option<Value> {
-    if node.condition("Ready").is_some_and(|ready| ready.status() == "Unknown") {
-        return None;
-    }
+/// The node with unknown conditions.
+fn silent(node: Node<'_>, now: Now) -> Value {
     let mut known = node.copy_conditions();
     for kind in ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"] {
         let before = node.condition(kind);
         let (reason, message) = match before {
-            Some(_) => ("NodeStatusUnknown", "Kubelet stopped posting node status."),
+            Some(known) if known.status() == "Unknown" => continue,
+            Some(_) => (SILENT, "Kubelet stopped posting node status."),
             None => ("NodeStatusNeverUpdated", "Kubelet never posted node status."),
         };
         let heartbeat = before.map(|condition| condition.last_heartbeat_time().json().clone());
@@ -146,7 +216,7 @@ fn lost(node: Node<'_>, now: Now) -> Option<Value> {
     }
     let mut lost = node.to_json();
     NodeMut::of(&mut lost).status().conditions().set_json(json!(known));
-    Some(lost)
+    lost
 }
 
 fn unready(pod: Pod<'_>, now: Now) -> Value {
@@ -170,8 +240,14 @@ fn eviction_taint(node: Node<'_>) -> Option<Taint<'_>> {
     taints.find(|taint| taint.effect() == "NoExecute" && [NOT_READY, UNREACHABLE].contains(&taint.key()))
 }
 
-fn zone(node: Node<'_>) -> [Option<&str>; 2] {
-    ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"].map(|label| node.meta().label(label))
+fn is_counted(node: Node<'_>) -> bool {
+    node.meta().label(EXCLUDED).is_none()
+}
+
+fn zone(node: Node<'_>) -> [&str; 2] {
+    ZONE_LABELS.map(|(label, deprecated)| {
+        node.meta().label(deprecated).or(node.meta().label(label)).unwrap_or_default()
+    })
 }
 
 /// Seconds until the pods of a lost node may be evicted. The nodes of a zone are evicted one after the other. `None` if
@@ -179,11 +255,12 @@ fn zone(node: Node<'_>) -> [Option<&str>; 2] {
 fn eviction_in_s(cache: &Cache, node: Node<'_>, now: Now) -> Option<i64> {
     let of_zone: Vec<Node<'_>> = cache.all::<Node>().filter(|other| zone(*other) == zone(node)).collect();
     let lost: Vec<Node<'_>> = of_zone.iter().copied().filter(|node| is_lost(*node)).collect();
-    let is_disrupted =
-        lost.len() > 2 && lost.len() < of_zone.len() && lost.len() * 100 >= of_zone.len() * DISRUPTED_PERCENT;
+    let counted = || of_zone.iter().filter(|node| is_counted(**node));
+    let (size, unready) = (counted().count(), counted().filter(|node| !node.is_true("Ready")).count());
+    let is_disrupted = unready > 2 && unready < size && unready * 100 >= size * DISRUPTED_PERCENT;
     let pause_s = match is_disrupted {
         false => EVICTION_PAUSE_S,
-        true if of_zone.len() > LARGE => SLOW_EVICTION_PAUSE_S,
+        true if size > LARGE => SLOW_EVICTION_PAUSE_S,
         true => return None,
     };
     let place = |node: Node<'_>| {
@@ -198,8 +275,9 @@ fn eviction_in_s(cache: &Cache, node: Node<'_>, now: Now) -> Option<i64> {
     Some(free_in_s + i64::try_from(before).unwrap_or(0) * pause_s)
 }
 
-/// Sets the taints for the node's conditions.
-fn taint(plan: &mut Plan, cache: &Cache, node: Node<'_>, now: Now) {
+/// The node's taints with those that its conditions ask for. Sets a timer if its eviction has to wait.
+fn taints(plan: &mut Plan, context: &Context<'_>, node: Node<'_>, may_evict: bool) -> Vec<Value> {
+    let (cache, now) = (context.cache, context.now);
     let mut wanted: Vec<(&str, &str)> = CONDITION_TAINTS
         .iter()
         .filter(|(kind, status, _)| {
@@ -208,10 +286,7 @@ fn taint(plan: &mut Plan, cache: &Cache, node: Node<'_>, now: Now) {
         .map(|(_, _, taint)| (*taint, "NoSchedule"))
         .collect();
     let lost = wanted.iter().find(|(taint, _)| [NOT_READY, UNREACHABLE].contains(taint)).copied();
-    if let Some((taint, _)) = lost
-        // If no node is ready, the cause is probably here, and no pod is evicted.
-        && cache.all::<Node>().any(|node| node.is_true("Ready"))
-    {
+    if let Some((taint, _)) = lost.filter(|_| may_evict) {
         match eviction_taint(node).map_or_else(|| eviction_in_s(cache, node, now), |_| Some(0)) {
             Some(0) => wanted.push((taint, "NoExecute")),
             Some(seconds) => plan.wake_in_s(seconds),
@@ -240,12 +315,25 @@ fn taint(plan: &mut Plan, cache: &Cache, node: Node<'_>, now: Now) {
             taints.push(json!({"key": key, "effect": effect, "timeAdded": now.text()}));
         }
     }
-    if taints == known.as_slice() {
-        return;
+    taints
+}
+
+/// The node with these taints and with its deprecated labels; `None` if it has them.
+fn updated(node: Node<'_>, taints: Vec<Value>) -> Option<Value> {
+    let outdated = |(label, deprecated): (&str, &'static str)| {
+        let value = node.meta().label(label)?;
+        (node.meta().label(deprecated) != Some(value)).then_some((deprecated, value))
+    };
+    let labels: Vec<(&str, &str)> = FOLLOWED_LABELS.into_iter().filter_map(outdated).collect();
+    if labels.is_empty() && taints == node.spec().taints().as_slice() {
+        return None;
     }
     let mut changed = node.to_json();
     NodeMut::of(&mut changed).spec().taints().set_json(taints.into());
-    plan.push(Action::update(Kind::Node, changed));
+    for (label, value) in labels {
+        meta::of_mut(&mut changed).set_label(label, value);
+    }
+    Some(changed)
 }
 
 #[cfg(test)]
@@ -275,7 +363,7 @@ mod tests {
         for _ in 0..6 {
             cluster.wait_s(10);
             for node in ["node-1", "node-3"] {
-                cluster.touch(Kind::Lease, LEASES, node);
+                cluster.renew(LEASES, node);
             }
         }
         assert_eq!(
@@ -326,14 +414,52 @@ mod tests {
     }
 
     #[test]
-    fn another_change_of_a_node_is_no_heartbeat() {
-        let mut controller = NodeLifecycleController::default();
-        for (now_ms, beat, label, expected) in [(1, "a", "x", 1), (2, "a", "y", 1), (3, "b", "y", 3)] {
-            let node = json!({"metadata": {"name": "n", "labels": {"l": label}},
-                "status": {"conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": beat}]}});
-            controller.observe_heartbeat(Node::of(&node), now_ms);
-            assert_eq!(controller.heartbeat_ms("n"), Some(expected));
+    fn only_a_renewal_of_the_lease_or_a_new_heartbeat_time_keeps_a_node() {
+        type Write = fn(&mut TestCluster);
+        let writes: [(Write, &str); 4] = [
+            (|cluster| cluster.renew("kube-node-lease", "n"), "True"),
+            (
+                |cluster| {
+                    cluster.change_status(Kind::Node, "n", |node| {
+                        node["status"]["conditions"][0]["lastHeartbeatTime"] = json!("2020-01-01T00:00:00Z")
+                    })
+                },
+                "True",
+            ),
+            (
+                |cluster| {
+                    cluster.change(Kind::Node, "n", |node| node["metadata"]["labels"] = json!({"a": "b"}))
+                },
+                "Unknown",
+            ),
+            (|_| {}, "Unknown"),
+        ];
+        for (write, expected) in writes {
+            let mut cluster = TestCluster::new(0);
+            let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            cluster.create(Kind::Node, json!({"metadata": {"name": "n"}, "status": status})).unwrap();
+            cluster.create(Kind::Lease, json!({"metadata": {"name": "n", "namespace": LEASES}})).unwrap();
+            cluster.wait_s(40);
+            write(&mut cluster);
+            cluster.wait_s(40);
+            assert_eq!(cluster.get::<Node>("n").condition("Ready").unwrap().status(), expected);
         }
+    }
+
+    #[test]
+    fn excluded_nodes_do_not_count_for_the_state_of_the_cluster() {
+        let mut cluster = TestCluster::new(0);
+        for (name, ready, labels) in [("a", "True", json!({EXCLUDED: ""})), ("b", "False", json!({}))] {
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            cluster
+                .create(Kind::Node, json!({"metadata": {"name": name, "labels": labels}, "status": status}))
+                .unwrap();
+        }
+        cluster.settle();
+        assert_eq!(ready(&cluster, "b"), "False taints=1");
+        cluster.change(Kind::Node, "a", |node| node["metadata"]["labels"] = json!({}));
+        cluster.settle();
+        assert_eq!(ready(&cluster, "b"), "False taints=2");
     }
 
     #[test]

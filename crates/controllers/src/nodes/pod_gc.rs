@@ -10,20 +10,24 @@ use apimachinery::views::corev1::{Node, Pod, PodMut};
 use reconciler::Part;
 use reconciler::prelude::*;
 
-use super::eviction::disrupted;
+use super::eviction::{Cause, disrupted};
 
 /// Grace period for a node that returns, or is registered after its first pod. Source: upstream `quarantineTime`.
 const QUARANTINE_MS: u64 = 40_000;
 /// Source: upstream's default of `--terminated-pod-gc-threshold`.
 const FINISHED_MAX: usize = 12_500;
-const DELETED_NODES_MAX: usize = 10_000;
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+const ORPHANED: Cause = Cause {
+    reason: "DeletionByPodGC",
+    message: "PodGC: node no longer exists",
+    has_observed_generation: true,
+};
 
 /// Keys with a namespace are pods without a node, the others are nodes. The empty key stands for finished pods.
 #[derive(Default)]
 pub(crate) struct PodGcController {
-    /// Nodes whose deletion this process has seen, with its time.
-    deleted_nodes: BTreeMap<String, u64>,
+    /// Since when this process has seen pods on each node that does not exist.
+    missing_ms: BTreeMap<String, u64>,
 }
 
 impl Controller for PodGcController {
@@ -36,14 +40,13 @@ impl Controller for PodGcController {
     }
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        let name = change.of::<Pod>().map_or(change.meta().name(), |pod| pod.latest.spec().node_name());
+        if cache.get::<Node>("", name).is_some() || cache.pods_on(name).next().is_none() {
+            self.missing_ms.remove(name);
+        } else {
+            self.missing_ms.entry(name.to_owned()).or_insert(change.at_ms);
+        }
         if let Some(node) = change.of::<Node>() {
-            self.deleted_nodes.remove(change.meta().name());
-            if node.new.is_none() {
-                if self.deleted_nodes.len() >= DELETED_NODES_MAX {
-                    self.deleted_nodes.pop_first();
-                }
-                self.deleted_nodes.insert(change.meta().name().to_owned(), change.at_ms);
-            }
             if node.differs(|node| node.spec().taints().json()) || is_out_of_service(node.latest) {
                 keys.push(change.key());
             }
@@ -64,17 +67,17 @@ impl Controller for PodGcController {
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan(self.deleted_nodes.get(&*key.name).copied(), context, key)
+        plan(self.missing_ms.get(&*key.name).copied(), context, key)
     }
 }
 
-fn plan(deleted_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
+fn plan(missing_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
     if key.name.is_empty() {
         return finished(context);
     }
     let cache = context.cache;
     let pods: Vec<Pod<'_>> = if key.namespace.is_empty() {
-        let Some(node) = cache.get::<Node>("", &key.name) else { return orphans(deleted_ms, context, key) };
+        let Some(node) = cache.get::<Node>("", &key.name) else { return orphans(missing_ms, context, key) };
         is_out_of_service(node).then(|| cache.pods_on(&key.name)).into_iter().flatten().collect()
     } else {
         let pod = cache.get::<Pod>(&key.namespace, &key.name);
@@ -93,6 +96,7 @@ fn fail_and_remove(pods: &[Pod<'_>], marked: impl Fn(Pod<'_>) -> Value) -> Vec<A
     let fail = |pod: &Pod<'_>| {
         let mut object = marked(*pod);
         PodMut::of(&mut object).status().phase().set("Failed");
+        PodMut::of(&mut object).status().observed_generation().set(pod.meta().generation());
         Action::Update { kind: Kind::Pod, part: Part::PatchedStatus, object }
     };
     let has_grace = |pod: &&Pod<'_>| pod.meta().deletion_grace_period_s() != Some(0);
@@ -100,42 +104,31 @@ fn fail_and_remove(pods: &[Pod<'_>], marked: impl Fn(Pod<'_>) -> Value) -> Vec<A
     pods.iter().filter(|pod| !pod.is_finished()).map(fail).chain(removals).collect()
 }
 
-/// The oldest finished pods beyond the limit.
+/// Finished pods beyond the limit: first those that a kubelet has evicted, then the oldest.
 fn finished(context: &Context<'_>) -> Plan {
     if context.cache.finished_pods_count() <= FINISHED_MAX {
         return Plan::default();
     }
-    let stays = |pod: &Pod<'_>| !pod.is_terminating();
-    let mut finished: Vec<Pod<'_>> = context.cache.finished_pods().filter(stays).collect();
-    let surplus = finished.len().saturating_sub(FINISHED_MAX);
-    if surplus == 0 {
-        return Plan::default();
-    }
-    finished.sort_by_key(|pod| pod.meta().creation_timestamp().to_owned());
-    finished.into_iter().take(surplus).map(Action::force_delete).collect::<Vec<_>>().into()
+    let mut finished: Vec<Pod<'_>> = context.cache.finished_pods().collect();
+    finished.sort_by_key(|pod| {
+        let is_evicted = pod.status().phase() == "Failed" && pod.status().reason() == "Evicted";
+        (!is_evicted, pod.meta().creation_timestamp(), pod.meta().name())
+    });
+    finished.truncate(finished.len() - FINISHED_MAX);
+    fail_and_remove(&finished, |pod| pod.to_json()).into()
 }
 
-fn orphans(deleted_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
+fn orphans(missing_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
     let mut plan = Plan::default();
     let pods: Vec<Pod<'_>> = context.cache.pods_on(&key.name).collect();
-    // If the node's deletion was not observed, the time of the pods' first version counts.
-    let seen = |pod: &Pod<'_>| {
-        context.cache.seen_ms(Kind::Pod, pod.meta().namespace(), pod.meta().name()).unwrap_or(0)
-    };
-    let Some(since_ms) = deleted_ms.or_else(|| pods.iter().map(seen).min()) else {
+    let Some(age_ms) = missing_ms.map(|since_ms| context.now.ms.saturating_sub(since_ms)) else {
         return plan;
     };
-    let age_ms = context.now.ms.saturating_sub(since_ms);
-    if pods.is_empty() {
-        return plan;
-    }
     if age_ms < QUARANTINE_MS {
         plan.wake_in_ms(QUARANTINE_MS - age_ms);
         return plan;
     }
-    let marked =
-        |pod: Pod<'_>| disrupted(pod, "DeletionByPodGC", "PodGC: node no longer exists", context.now);
-    plan.actions = fail_and_remove(&pods, marked);
+    plan.actions = fail_and_remove(&pods, |pod| disrupted(pod, &ORPHANED, context.now));
     if !plan.actions.is_empty() {
         plan.actions.insert(
             0,
@@ -143,4 +136,28 @@ fn orphans(deleted_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
         );
     }
     plan
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn the_quarantine_begins_with_the_first_pod_and_no_write_restarts_it() {
+        let mut cluster = TestCluster::new(0);
+        cluster.create(Kind::Node, json!({"metadata": {"name": "n"}})).unwrap();
+        cluster.delete(Kind::Node, "n");
+        cluster.wait_s(100);
+        let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "i"}]});
+        cluster.create(Kind::Pod, json!({"metadata": {"name": "p"}, "spec": spec})).unwrap();
+        cluster.wait_s(30);
+        cluster.change(Kind::Pod, "p", |pod| pod["metadata"]["labels"] = json!({"a": "b"}));
+        cluster.wait_s(5);
+        assert_eq!(cluster.pods(), "1 Pending i");
+        cluster.wait_s(10);
+        assert_eq!(cluster.pods(), "");
+    }
 }

@@ -1,6 +1,8 @@
 //! Deletes pods from nodes with a taint with the effect `NoExecute` that they do not tolerate, or no longer tolerate.
 //!
-//! Source of rules and texts: upstream's `pkg/controller/tainteviction`.
+//! Invariant: the time of an eviction is fixed when this process first sees the pod with such a taint. It stays while
+//! the pod tolerates the node's taints for a limited time, also if these are replaced. Source of rules and texts:
+//! upstream's `pkg/controller/tainteviction`.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +11,26 @@ use placement::tolerates;
 use reconciler::prelude::*;
 
 use super::eviction::{Cause, evict};
+use super::pending_events::PendingEvents;
 
-/// Keys are nodes.
+const CAUSE: Cause = Cause {
+    reason: "DeletionByTaintManager",
+    message: "Taint manager: deleting due to NoExecute taint",
+    has_observed_generation: true,
+};
+
+/// Keys are pods.
 #[derive(Default)]
 pub(crate) struct TaintEvictionController {
-    /// When each `NoExecute` taint arrived, by node and key. Those that users add have no `timeAdded`.
-    arrivals_ms: BTreeMap<String, BTreeMap<String, u64>>,
+    due_ms: BTreeMap<Key, u64>,
+    events: PendingEvents,
+}
+
+/// How long a pod may stay on its node.
+enum Stay {
+    NotAtAll,
+    Seconds(u64),
+    Unlimited,
 }
 
 impl Controller for TaintEvictionController {
@@ -27,79 +43,82 @@ impl Controller for TaintEvictionController {
     }
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        if let Some(node) = change.of::<Node>()
-            && node.differs(|node| node.spec().taints().json())
+        if let Some(versions) = change.of::<Node>()
+            && let Some(node) = versions.new
+            && versions.differs(|node| evicting(node).map(View::json).collect::<Vec<_>>())
         {
-            let name = node.latest.meta().name();
-            let known = self.arrivals_ms.remove(name).unwrap_or_default();
-            let arrival = |key: &str| (key.to_owned(), known.get(key).copied().unwrap_or(change.at_ms));
-            if let Some(new) = node.new {
-                self.arrivals_ms
-                    .insert(name.to_owned(), evicting(new).map(|taint| arrival(taint.key())).collect());
+            for pod in cache.pods_on(node.meta().name()) {
+                self.schedule(pod, stay(pod, node), change.at_ms, keys);
             }
-            keys.push(change.key());
-        } else if let Some(pod) = change.of::<Pod>()
-            && pod.differs(|pod| (pod.spec().node_name(), pod.spec().tolerations().json()))
+        } else if let Some(versions) = change.of::<Pod>()
+            && versions
+                .differs(|pod| (pod.meta().uid(), pod.spec().node_name(), pod.spec().tolerations().json()))
         {
-            let node = pod.latest.spec().node_name();
-            let tainted = cache.get("", node).is_some_and(|node| evicting(node).next().is_some());
-            keys.extend(tainted.then(|| Key::new("", node)));
+            if let Some(gone) = versions.old.filter(|_| versions.differs(|pod| pod.meta().uid())) {
+                self.schedule(gone, Stay::Unlimited, change.at_ms, keys);
+            }
+            if let Some(pod) = versions.new
+                && let Some(node) = cache.get("", pod.spec().node_name())
+            {
+                self.schedule(pod, stay(pod, node), change.at_ms, keys);
+            }
         }
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        self.arrivals_ms
-            .get(&*key.name)
-            .map(|arrivals_ms| plan(arrivals_ms, context, key))
-            .unwrap_or_default()
+        let mut plan = self.events.take(key);
+        match self.due_ms.get(key).zip(context.cache.get::<Pod>(&key.namespace, &key.name)) {
+            Some((&due_ms, _)) if due_ms > context.now.ms => plan.wake_in_ms(due_ms - context.now.ms),
+            Some((_, pod)) => plan
+                .actions
+                .extend(evict(&[pod], &CAUSE, context.now, |pod| event(pod, "Marking for deletion"))),
+            None => {}
+        }
+        plan
     }
 }
 
-const CAUSE: Cause = Cause {
-    reason: "DeletionByTaintManager",
-    message: "Taint manager: deleting due to NoExecute taint",
-    event: "TaintManagerEviction",
-};
+impl TaintEvictionController {
+    fn schedule(&mut self, pod: Pod<'_>, stay: Stay, now_ms: u64, keys: &mut Vec<Key>) {
+        let key = pod.key();
+        let pending_ms = self.due_ms.remove(&key).filter(|due_ms| *due_ms > now_ms);
+        if pending_ms.is_some() && !matches!(stay, Stay::Seconds(_)) {
+            self.events.push(key.clone(), event(pod, "Cancelling deletion of"));
+        }
+        let due_ms = match stay {
+            Stay::NotAtAll => Some(now_ms),
+            Stay::Seconds(seconds) => pending_ms.or(Some(now_ms + seconds * 1000)),
+            Stay::Unlimited => None,
+        };
+        self.due_ms.extend(due_ms.map(|due_ms| (key.clone(), due_ms)));
+        keys.extend(due_ms.or(pending_ms).map(|_| key));
+    }
+}
+
+fn event(pod: Pod<'_>, what: &str) -> Action {
+    Action::event(
+        pod,
+        "TaintManagerEviction",
+        format!("{what} Pod {}/{}", pod.meta().namespace(), pod.meta().name()),
+    )
+}
 
 fn evicting(node: Node<'_>) -> impl Iterator<Item = Taint<'_>> {
     node.spec().taints().iter().filter(|taint| taint.effect() == "NoExecute")
 }
 
-fn plan(arrivals_ms: &BTreeMap<String, u64>, context: &Context<'_>, key: &Key) -> Plan {
-    let mut plan = Plan::default();
-    let Some(node) = context.cache.get::<Node>("", &key.name) else { return plan };
-    let taints: Vec<Taint<'_>> = evicting(node).collect();
-    if taints.is_empty() {
-        return plan;
-    }
-    let added_s = |taint: Taint<'_>| {
-        let age_ms = context.now.ms.saturating_sub(arrivals_ms.get(taint.key()).copied().unwrap_or(u64::MAX));
-        taint.time_added().unix_s().unwrap_or(context.now.wall_s - i64::try_from(age_ms / 1000).unwrap_or(0))
-    };
-    let mut evicted = Vec::new();
-    for pod in context.cache.pods_on(&key.name).filter(|pod| !pod.is_terminating()) {
-        match stays_until_s(pod, &taints, added_s) {
-            Some(i64::MAX) => {}
-            Some(until_s) if until_s > context.now.wall_s => plan.wake_in_s(until_s - context.now.wall_s),
-            _ => evicted.push(pod),
+/// Of each taint, the first toleration that matches counts.
+fn stay(pod: Pod<'_>, node: Node<'_>) -> Stay {
+    let mut limits_s = Vec::new();
+    for taint in evicting(node) {
+        match pod.spec().tolerations().iter().find(|toleration| tolerates(*toleration, taint)) {
+            Some(toleration) => limits_s.extend(toleration.toleration_seconds()),
+            None => return Stay::NotAtAll,
         }
     }
-    plan.actions = evict(&evicted, &CAUSE, context.now, |pod| {
-        format!("Marking for deletion Pod {}/{}", pod.meta().namespace(), pod.meta().name())
-    });
-    plan
-}
-
-/// `None` if the pod does not tolerate one of its node's taints. The first toleration that matches a taint counts, from
-/// the time at which both pod and taint were on the node.
-fn stays_until_s(pod: Pod<'_>, taints: &[Taint<'_>], added_s: impl Fn(Taint<'_>) -> i64) -> Option<i64> {
-    let scheduled = pod.condition("PodScheduled").and_then(|known| known.last_transition_time().unix_s());
-    let arrived_s = scheduled.or_else(|| pod.object_meta().creation_timestamp().unix_s()).unwrap_or(0);
-    taints.iter().try_fold(i64::MAX, |until_s, &taint| {
-        let toleration = pod.spec().tolerations().iter().find(|toleration| tolerates(*toleration, taint))?;
-        let seconds = toleration.toleration_seconds().unwrap_or(i64::MAX).max(0);
-        Some(until_s.min(added_s(taint).max(arrived_s).saturating_add(seconds)))
-    })
+    // Timers cannot be set further ahead.
+    let bounded = |seconds: i64| Stay::Seconds(seconds.clamp(0, i32::MAX.into()).unsigned_abs());
+    limits_s.into_iter().min().map_or(Stay::Unlimited, bounded)
 }
 
 #[cfg(test)]
@@ -113,16 +132,16 @@ mod tests {
     fn toleration_seconds_count_from_when_pod_and_taint_met() {
         let mut cluster = TestCluster::new(1);
         let pod = |name: &str| {
-            let toleration = json!({"key": "k", "operator": "Exists", "tolerationSeconds": 20});
+            let toleration = json!({"operator": "Exists", "tolerationSeconds": 20});
             json!({"metadata": {"name": name}, "spec": {"nodeName": "node-1", "tolerations": [toleration],
                 "containers": [{"name": "c", "image": name}]}})
         };
         cluster.create(Kind::Pod, pod("early")).unwrap();
         cluster.wait_s(100);
-        let taints = json!([{"key": "k", "effect": "NoExecute"}]);
+        let taints = json!([{"key": "k", "effect": "NoExecute", "timeAdded": "2020-01-01T00:00:00Z"}]);
         cluster.change(Kind::Node, "node-1", |node| node["spec"]["taints"] = taints);
         cluster.wait_s(15);
-        cluster.touch(Kind::Node, "", "node-1");
+        cluster.change(Kind::Node, "node-1", |node| node["spec"]["taints"][0]["key"] = json!("other"));
         cluster.create(Kind::Pod, pod("late")).unwrap();
         cluster.settle();
         assert_eq!(cluster.pods(), "1 Running early, 1 Running late");

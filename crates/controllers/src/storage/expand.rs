@@ -3,13 +3,18 @@
 //!
 //! Source of texts: upstream's `pkg/controller/volume/expand`.
 
+use apimachinery::meta;
 use apimachinery::views::corev1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatusMut, PersistentVolumeMut,
 };
 use reconciler::Versions;
 use reconciler::prelude::*;
 
-use super::persistent_volume::{is_simulated, storage};
+use super::migration;
+use super::persistent_volume::{PRE_RESIZE_CAPACITY, is_simulated, storage};
+
+/// The annotation of a claim that names the driver which is to expand its volume.
+const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "persistentvolume-expander-controller",
@@ -36,15 +41,14 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(claim) = cache.get::<PersistentVolumeClaim>(&key.namespace, &key.name) else { return plan };
     let Some(volume) = cache.get::<PersistentVolume>("", claim.spec().volume_name()) else { return plan };
     let wanted = storage(claim.spec().resources().requests());
-    let is_bound = claim.status().phase() == "Bound" && !claim.is_terminating();
-    if !is_bound || wanted <= storage(claim.status().capacity()) {
+    if claim.status().phase() != "Bound" || volume.spec().claim_ref().uid() != claim.meta().uid() {
         return plan;
     }
-    if !is_simulated(volume) {
-        if context.is_fresh(claim) {
-            let text = "waiting for an external controller to expand this PVC";
-            plan.push(Action::event(claim, "ExternalExpanding", text.to_owned()));
-        }
+    let is_too_small = wanted > storage(claim.status().capacity());
+    if !is_simulated(volume) && (is_too_small || volume.meta().annotation(PRE_RESIZE_CAPACITY).is_some()) {
+        return delegate(claim, volume);
+    }
+    if !is_too_small {
         return plan;
     }
     let size = claim.spec().resources().requests().get("storage").map(|size| size.json().clone());
@@ -59,6 +63,21 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     plan.set_status(claim, status);
     plan.push(Action::event(claim, "VolumeResizeSuccessful", "Resize volume succeeded".to_owned()));
     plan
+}
+
+fn delegate(claim: PersistentVolumeClaim<'_>, volume: PersistentVolume<'_>) -> Plan {
+    let Some((plugin, driver)) = migration::of_volume(volume) else {
+        let text = "waiting for an external controller to expand this PVC";
+        return Action::event(claim, "ExternalExpanding", text.to_owned()).into();
+    };
+    if claim.meta().annotation(RESIZER) != Some(driver) {
+        let mut changed = claim.to_json();
+        meta::of_mut(&mut changed).set_annotation(RESIZER, driver);
+        // The controller's role allows no other write to a claim.
+        return Action::status(Kind::PersistentVolumeClaim, changed).into();
+    }
+    let text = format!("CSI migration enabled for {plugin}; waiting for external resizer to expand the pvc");
+    Action::event(claim, "ExternalExpanding", text).into()
 }
 
 #[cfg(test)]

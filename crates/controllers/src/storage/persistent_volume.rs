@@ -4,8 +4,9 @@
 //! its volume names it by uid. So no volume is bound to two claims. Source of rules, annotations and texts: upstream's
 //! `pkg/controller/volume/persistentvolume`.
 //! Not here: selecting a volume (`matching`), claims for which none exists (`provision`), the phases of a volume
-//! (`reclaim`).
+//! (`reclaim`), what becomes of a released one (`disposal`).
 
+mod disposal;
 mod matching;
 mod provision;
 mod reclaim;
@@ -20,12 +21,14 @@ use apimachinery::{Value, meta, views};
 use reconciler::prelude::*;
 use serde_json::json;
 
+use super::migration;
+
 pub(super) use provision::is_simulated;
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a volume whose file system is still to be expanded.
-const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
+pub(super) const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 /// Keys with a namespace are claims, the others are volumes.
 pub(crate) const CONTROLLER: Stateless = Stateless {
@@ -44,13 +47,15 @@ fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         keys.push(volume.key());
         keys.extend(cache.claims_naming(volume.meta().name()).map(|claim| claim.key()));
         match volume.spec().claim_ref().option() {
-            None => keys.extend(open().map(|claim| claim.key())),
+            None => keys.extend(
+                open().filter(|claim| matching::mismatch(volume, *claim).is_none()).map(|claim| claim.key()),
+            ),
             Some(claim) => keys.push(Key::new(claim.namespace(), claim.name())),
         }
     };
     if let Some(claim) = change.of::<PersistentVolumeClaim>() {
         keys.push(change.key());
-        keys.extend(cache.volumes_naming(claim.latest).map(|volume| volume.key()));
+        keys.extend(cache.volumes_naming(&change.key()).map(|volume| volume.key()));
         // Other claims may have waited for this one to take its volume back.
         if claim.new.is_none()
             && let Some(volume) = cache.get("", claim.latest.spec().volume_name())
@@ -60,8 +65,11 @@ fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
     } else if let Some(volume) = change.of() {
         volume.versions().for_each(|volume| of_volume(volume, keys));
     } else if let Some(pod) = change.of::<Pod>() {
-        if provision::waits_for_node(pod.latest) && pod.differs(|pod| pod.conditions().json()) {
-            keys.extend(pod.latest.claims().map(|claim| Key::new(change.meta().namespace(), &claim)));
+        if pod.differs(|pod| (pod.spec().node_name(), pod.has_stopped())) {
+            for key in pod.latest.claims().map(|claim| Key::new(change.meta().namespace(), &claim)) {
+                keys.extend(cache.volumes_naming(&key).map(|volume| volume.key()));
+                keys.push(key);
+            }
         }
     } else {
         keys.extend(open().map(|claim| claim.key()));
@@ -96,41 +104,58 @@ fn may_take(cache: &Cache, volume: PersistentVolume<'_>, claim: PersistentVolume
 }
 
 fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
-    match context.cache.get::<PersistentVolumeClaim>(&key.namespace, &key.name) {
-        Some(claim) if is_completed(claim) => plan_completed(context, claim),
-        Some(claim) if !claim.spec().volume_name().is_empty() => plan_named(context, claim),
-        Some(claim) if !claim.is_terminating() => {
-            let class = provision::class_of(context.cache, claim);
-            // With `WaitForFirstConsumer` the scheduler selects among the free volumes.
-            let free =
-                || matching::best(context.cache, claim).filter(|_| !class.is_some_and(provision::waits));
-            match matching::reserved(context.cache, claim).or_else(free) {
-                Some(volume) => bind(context, claim, volume),
-                None => provision::plan(context, claim),
-            }
-        }
-        _ => Plan::default(),
+    let cache = context.cache;
+    let Some(claim) = cache.get::<PersistentVolumeClaim>(&key.namespace, &key.name) else {
+        return Plan::default();
+    };
+    if let Some(changed) = provision::provisioner(claim).and_then(|name| migration::annotated(claim, name)) {
+        return Action::update(Kind::PersistentVolumeClaim, changed).into();
     }
+    if is_completed(claim) {
+        return plan_completed(context, claim);
+    }
+    if !claim.spec().volume_name().is_empty() {
+        return plan_named(context, claim);
+    }
+    // With `WaitForFirstConsumer` the scheduler selects among the free volumes.
+    match matching::best(cache, claim, !provision::class_of(cache, claim).is_some_and(provision::waits)) {
+        Some(volume) => bind(context, claim, volume),
+        None => provision::plan(cache, claim),
+    }
+}
+
+/// Gives a claim without a volume its phase, and then the event.
+fn unbound(claim: PersistentVolumeClaim<'_>, phase: &str, event: Option<Action>) -> Plan {
+    let mut status = claim.status().json().clone();
+    let mut fields = PersistentVolumeClaimStatusMut::of(&mut status);
+    fields.phase().set(phase);
+    fields.access_modes().remove();
+    fields.capacity().remove();
+    fields.current_volume_attributes_class_name().remove();
+    let mut plan = Plan::default();
+    plan.set_status(claim, status);
+    plan.actions.extend(event);
+    plan
 }
 
 /// A claim that was created with the name of its volume.
 fn plan_named(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
     let name = claim.spec().volume_name();
-    let Some(volume) = context.cache.get::<PersistentVolume>("", name) else { return Plan::default() };
+    let Some(volume) = context.cache.get::<PersistentVolume>("", name) else {
+        return unbound(claim, "Pending", None);
+    };
     if is_for(volume, claim) {
         return bind(context, claim, volume);
     }
     if volume.spec().claim_ref().is_set() || !may_take(context.cache, volume, claim) {
         let why = format!("volume {name:?} already bound to a different claim.");
-        return Action::warning(claim, "FailedBinding", why).into();
+        return unbound(claim, "Pending", Some(Action::warning(claim, "FailedBinding", why)));
     }
     match matching::mismatch(volume, claim) {
-        Some(why) => Action::warning(
-            claim,
-            "VolumeMismatch",
-            format!("Cannot bind to requested volume {name:?}: {why}"),
-        )
-        .into(),
+        Some(why) => {
+            let why = format!("Cannot bind to requested volume {name:?}: {why}");
+            unbound(claim, "Pending", Some(Action::warning(claim, "VolumeMismatch", why)))
+        }
         None => bind(context, claim, volume),
     }
 }
@@ -152,18 +177,10 @@ fn plan_completed(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Pl
         }
         None => ("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"),
     };
-    let mut plan = Plan::default();
-    if claim.status().phase() != "Lost" {
-        let mut status = claim.status().json().clone();
-        let mut fields = PersistentVolumeClaimStatusMut::of(&mut status);
-        fields.phase().set("Lost");
-        fields.access_modes().remove();
-        fields.capacity().remove();
-        fields.current_volume_attributes_class_name().remove();
-        plan.set_status(claim, status);
-        plan.push(Action::warning(claim, reason, why.to_owned()));
+    match claim.status().phase() {
+        "Lost" => Plan::default(),
+        _ => unbound(claim, "Lost", Some(Action::warning(claim, reason, why.to_owned()))),
     }
-    plan
 }
 
 /// The next step of binding.
@@ -204,7 +221,7 @@ fn bound_status(claim: PersistentVolumeClaim<'_>, volume: PersistentVolume<'_>) 
     let mut fields = PersistentVolumeClaimStatusMut::of(&mut status);
     fields.access_modes().set_json(volume.spec().access_modes().json().clone());
     // After that, the capacity is that of the file system, which is expanded after the volume.
-    if claim.status().phase() != "Bound" || !claim.status().capacity().is_set() {
+    if claim.status().phase() != "Bound" {
         fields.capacity().set_json(volume.spec().capacity().json().clone());
         let before = volume.meta().annotation(PRE_RESIZE_CAPACITY);
         if let Some(size) = before.filter(|size| Quantity::parse(size.trim()).is_ok()) {

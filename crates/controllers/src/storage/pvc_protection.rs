@@ -11,6 +11,8 @@ use apimachinery::{Value, meta};
 use kubeclient::{Client, Error, ListOptions};
 use reconciler::prelude::*;
 
+use super::ephemeral::is_claim_of;
+
 const FINALIZER: &str = "kubernetes.io/pvc-protection";
 /// Pause before a claim is checked again that is still in use, although the cache contained no user.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -44,7 +46,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         (true, true) => {}
         _ => return Plan::default(),
     }
-    if context.cache.in_namespace::<Pod>(&key.namespace).any(|pod| uses(pod, claim)) {
+    if context.cache.pods_naming(key).any(|pod| uses(pod, claim)) {
         return Plan::default();
     }
     let claim = claim.to_json();
@@ -70,7 +72,7 @@ fn uses(pod: Pod<'_>, claim: PersistentVolumeClaim<'_>) -> bool {
     let is_named = |volume: Volume<'_>| volume.persistent_volume_claim().claim_name() == claim_meta.name();
     let is_ephemeral = || {
         pod_meta.deletion_grace_period_s() != Some(0)
-            && claim_meta.controller().is_some_and(|owner| owner.uid == pod_meta.uid())
+            && is_claim_of(claim, pod)
             && pod.claims().any(|name| name == claim_meta.name())
     };
     !pod.spec().node_name().is_empty() && (pod.spec().volumes().iter().any(is_named) || is_ephemeral())

@@ -77,7 +77,8 @@ fn key(source: &Source) -> String {
 
 /// Kinds that can be owners or dependents: all that can be watched and deleted, except events.
 fn is_collected(resource: &ApiResource) -> bool {
-    resource.preferred && resource.has("watch") && resource.has("delete") && resource.plural != "events"
+    let is_event = resource.plural == "events" && matches!(&*resource.group, "" | "events.k8s.io");
+    resource.preferred && ["list", "watch", "delete"].iter().all(|verb| resource.has(verb)) && !is_event
 }
 
 impl Informers {

@@ -68,9 +68,9 @@ impl Item {
 
     /// Whether `owner` is a valid reference from `dependent` to this object.
     fn is_named_by(&self, owner: &Owner, dependent: &Item) -> bool {
-        let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
         self.uid == owner.uid
-            && (&*self.resource.group, &self.resource.kind, &self.name) == (group, &owner.kind, &owner.name)
+            && (&self.resource.kind, &self.name) == (&owner.kind, &owner.name)
+            && self.resource.api_version() == owner.api_version
             && self.may_own_in(&dependent.namespace)
     }
 
@@ -180,6 +180,10 @@ impl Graph {
 
     pub(super) fn has_dependents(&self, uid: &Uid) -> bool {
         self.dependents.contains_key(uid)
+    }
+
+    pub(super) fn has_waiting_dependent(&self, uid: &Uid) -> bool {
+        self.dependents.get(uid).into_iter().flatten().any(|dependent| self.waits(dependent))
     }
 
     /// Dependents for which the foreground deletion of `uid` waits.

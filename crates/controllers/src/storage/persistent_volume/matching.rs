@@ -49,29 +49,29 @@ pub(super) fn mismatch(volume: PersistentVolume<'_>, claim: PersistentVolumeClai
     Some(why.to_owned())
 }
 
-/// A fitting volume that names the claim; first one whose binding has begun.
-pub(super) fn reserved<'a>(
+/// The volume whose binding has begun. Otherwise one of those with the fewest access modes: one that is reserved for
+/// the claim, or the smallest free one.
+pub(super) fn best<'a>(
     cache: &'a Cache,
     claim: PersistentVolumeClaim<'_>,
+    may_be_free: bool,
 ) -> Option<PersistentVolume<'a>> {
-    let fitting = cache
-        .volumes_naming(claim)
-        .filter(|volume| is_for(*volume, claim) && mismatch(*volume, claim).is_none());
-    fitting.min_by_key(|volume| (volume.spec().claim_ref().uid().is_empty(), capacity(*volume)))
-}
-
-/// Of the free volumes that fit, the smallest among those with the fewest access modes.
-pub(super) fn best<'a>(cache: &'a Cache, claim: PersistentVolumeClaim<'_>) -> Option<PersistentVolume<'a>> {
     let selector = claim.spec().selector().option().map_or_else(LabelSelector::everything, selectors::parse);
-    let fits = |volume: &PersistentVolume<'_>| {
+    let is_free = |volume: &PersistentVolume<'_>| {
         !volume.spec().claim_ref().is_set()
-            && matches!(volume.status().phase(), "Available" | "Pending" | "")
-            && mismatch(*volume, claim).is_none()
+            && volume.status().phase() == "Available"
             && selector.matches_object(volume.json())
             && may_take(cache, *volume, claim)
     };
-    cache
-        .all::<PersistentVolume>()
-        .filter(fits)
-        .min_by_key(|volume| (volume.spec().access_modes().len(), capacity(*volume)))
+    let free = may_be_free.then(|| cache.all::<PersistentVolume>().filter(is_free)).into_iter().flatten();
+    let reserved = cache.volumes_naming(&claim.key()).filter(|volume| is_for(*volume, claim));
+    reserved.chain(free).filter(|volume| mismatch(*volume, claim).is_none()).min_by_key(|volume| {
+        let reference = volume.spec().claim_ref();
+        (
+            reference.uid().is_empty(),
+            volume.spec().access_modes().len(),
+            !reference.is_set(),
+            capacity(*volume),
+        )
+    })
 }

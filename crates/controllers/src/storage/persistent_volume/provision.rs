@@ -11,9 +11,12 @@ use apimachinery::views::storagev1::StorageClass;
 use reconciler::prelude::*;
 use serde_json::json;
 
-use super::{matching, reference};
+use super::{matching, reference, unbound};
+use crate::storage::migration::{self, BUILT_IN};
 
 pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+pub(super) const HOST_PATH: &str = "kubernetes.io/host-path";
+pub(super) const NFS: &str = "kubernetes.io/nfs";
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -25,6 +28,10 @@ pub(crate) fn is_simulated(volume: PersistentVolume<'_>) -> bool {
     volume.meta().annotation(PROVISIONED_BY) == Some(simulator::PROVISIONER)
 }
 
+pub(super) fn provisioner(claim: PersistentVolumeClaim<'_>) -> Option<&str> {
+    claim.meta().annotation(PROVISIONER).or(claim.meta().annotation(PROVISIONER_BETA))
+}
+
 pub(super) fn class_of<'a>(cache: &'a Cache, claim: PersistentVolumeClaim<'_>) -> Option<StorageClass<'a>> {
     cache.get::<StorageClass>("", matching::class_name(claim)?)
 }
@@ -33,34 +40,46 @@ pub(super) fn waits(class: StorageClass<'_>) -> bool {
     class.volume_binding_mode() == Some("WaitForFirstConsumer")
 }
 
-pub(super) fn plan(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
+pub(super) fn plan(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Plan {
     let class_name = matching::class_name(claim);
     if class_name.is_none()
-        && let Some(class) = default_class(context.cache)
+        && let Some(class) = default_class(cache)
     {
         let mut changed = claim.to_json();
         PersistentVolumeClaimMut::of(&mut changed).spec().storage_class_name().set(class.meta().name());
         return Action::update(Kind::PersistentVolumeClaim, changed).into();
     }
-    let none_available = |ending: &str| {
-        let why = format!("no persistent volumes available for this claim{ending}");
-        announce(context, claim, "FailedBinding", why)
-    };
-    let Some(class) = class_of(context.cache, claim) else {
+    let Some(class) = class_of(cache, claim) else {
         let Some(name) = class_name.filter(|name| !name.is_empty()) else {
-            return none_available(" and no storage class is set");
+            let why = "no persistent volumes available for this claim and no storage class is set";
+            return unbound(claim, "Pending", Some(Action::event(claim, "FailedBinding", why.to_owned())));
         };
-        let why = format!("storageclass.storage.k8s.io {name:?} not found");
-        return Action::warning(claim, "ProvisioningFailed", why).into();
+        return failed(claim, format!("storageclass.storage.k8s.io {name:?} not found"));
     };
     if waits(class) && claim.meta().annotation(SELECTED_NODE).is_none() {
-        return await_consumer(context, claim);
+        return unbound(claim, "Pending", Some(await_consumer(cache, claim)));
     }
-    match class.provisioner() {
-        simulator::PROVISIONER => simulate(claim, class),
-        "kubernetes.io/no-provisioner" => none_available(""),
-        provisioner => delegate(context, claim, provisioner),
+    match (class.provisioner(), migration::driver_of(class.provisioner())) {
+        (simulator::PROVISIONER, _) => simulate(claim, class),
+        (_, Some(driver)) => delegate(claim, driver),
+        (HOST_PATH, _) => name_provisioner(claim, HOST_PATH).unwrap_or_else(|| {
+            failed(
+                claim,
+                format!(
+                    "Failed to create provisioner: provisioning in volume plugin {HOST_PATH:?} is disabled"
+                ),
+            )
+        }),
+        (NFS, _) => failed(claim, "no provisionable volume plugin matched".to_owned()),
+        (name, _) if name.starts_with(BUILT_IN) => {
+            failed(claim, format!("no volume plugin matched name: {name}"))
+        }
+        (name, _) => delegate(claim, name),
     }
+}
+
+fn failed(claim: PersistentVolumeClaim<'_>, why: String) -> Plan {
+    Action::warning(claim, "ProvisioningFailed", why).into()
 }
 
 /// The newest of the classes that are marked as the default.
@@ -74,53 +93,42 @@ fn default_class(cache: &Cache) -> Option<StorageClass<'_>> {
         .min_by_key(|class| Reverse(class.meta().creation_timestamp()))
 }
 
-/// Whether the scheduler has found no node for the pod yet.
-pub(super) fn waits_for_node(pod: Pod<'_>) -> bool {
-    let is_open = pod.condition("PodScheduled").is_some_and(|known| known.status() == "False");
-    is_open && pod.spec().node_name().is_empty() && !pod.is_terminating()
-}
-
-fn await_consumer(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
-    let meta = claim.meta();
-    let pods = context.cache.in_namespace::<Pod>(meta.namespace());
-    let waiting = pods.filter(|pod| waits_for_node(*pod) && pod.claims().any(|name| name == meta.name()));
-    let waiting: Vec<Pod<'_>> = waiting.collect();
-    if waiting.is_empty() {
+fn await_consumer(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Action {
+    let is_waiting = |pod: &Pod<'_>| pod.spec().node_name().is_empty() && !pod.has_stopped();
+    let names: Vec<&str> =
+        cache.pods_naming(&claim.key()).filter(is_waiting).map(|pod| pod.meta().name()).collect();
+    if names.is_empty() {
         let why = "waiting for first consumer to be created before binding";
-        return announce(context, claim, "WaitForFirstConsumer", why.to_owned());
+        return Action::event(claim, "WaitForFirstConsumer", why.to_owned());
     }
-    if !waiting.iter().any(|pod| context.is_fresh(*pod)) {
-        return Plan::default();
-    }
-    let names: Vec<&str> = waiting.iter().map(|pod| pod.meta().name()).collect();
     let pods = if names.len() > 1 { "pods" } else { "pod" };
-    let why = format!("waiting for {pods} {} to be scheduled", names.join(","));
-    Action::event(claim, "WaitForPodScheduled", why).into()
-}
-
-fn announce(
-    context: &Context<'_>,
-    claim: PersistentVolumeClaim<'_>,
-    reason: &'static str,
-    why: String,
-) -> Plan {
-    if context.is_fresh(claim) { Action::event(claim, reason, why).into() } else { Plan::default() }
+    Action::event(
+        claim,
+        "WaitForPodScheduled",
+        format!("waiting for {pods} {} to be scheduled", names.join(",")),
+    )
 }
 
 /// Requests a volume from an external provisioner.
-fn delegate(context: &Context<'_>, claim: PersistentVolumeClaim<'_>, provisioner: &str) -> Plan {
-    if claim.meta().annotation(PROVISIONER) == Some(provisioner) {
+fn delegate(claim: PersistentVolumeClaim<'_>, provisioner: &str) -> Plan {
+    name_provisioner(claim, provisioner).unwrap_or_else(|| {
         let why = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
              administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."
         );
-        return announce(context, claim, "ExternalProvisioning", why);
-    }
-    let mut changed = claim.to_json();
-    meta::of_mut(&mut changed)
-        .set_annotation(PROVISIONER, provisioner)
-        .set_annotation(PROVISIONER_BETA, provisioner);
-    Action::update(Kind::PersistentVolumeClaim, changed).into()
+        Action::event(claim, "ExternalProvisioning", why).into()
+    })
+}
+
+/// `None` if the claim names it already.
+fn name_provisioner(claim: PersistentVolumeClaim<'_>, provisioner: &str) -> Option<Plan> {
+    (claim.meta().annotation(PROVISIONER) != Some(provisioner)).then(|| {
+        let mut changed = claim.to_json();
+        meta::of_mut(&mut changed)
+            .set_annotation(PROVISIONER, provisioner)
+            .set_annotation(PROVISIONER_BETA, provisioner);
+        Action::update(Kind::PersistentVolumeClaim, changed).into()
+    })
 }
 
 fn simulate(claim: PersistentVolumeClaim<'_>, class: StorageClass<'_>) -> Plan {

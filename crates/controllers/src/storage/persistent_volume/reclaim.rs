@@ -6,10 +6,10 @@
 use apimachinery::meta;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut};
 use reconciler::prelude::*;
-use serde_json::json;
 
+use super::disposal::{self, Disposal, policy};
 use super::provision::PROVISIONED_BY;
-use super::{BOUND_BY_CONTROLLER, is_for, is_simulated, matching};
+use super::{BOUND_BY_CONTROLLER, is_for, matching};
 
 pub(super) fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let volume = context.cache.get::<PersistentVolume>("", &key.name);
@@ -17,6 +17,9 @@ pub(super) fn plan(context: &Context<'_>, key: &Key) -> Plan {
 }
 
 fn actions(context: &Context<'_>, volume: PersistentVolume<'_>) -> Vec<Action> {
+    if let Some(changed) = disposal::corrected(volume) {
+        return vec![Action::update(Kind::PersistentVolume, changed)];
+    }
     let reference = volume.spec().claim_ref();
     let uid = reference.uid();
     if uid.is_empty() {
@@ -62,33 +65,37 @@ fn actions(context: &Context<'_>, volume: PersistentVolume<'_>) -> Vec<Action> {
     }
 }
 
-fn policy(volume: PersistentVolume<'_>) -> &str {
-    volume.spec().persistent_volume_reclaim_policy()
-}
-
 /// Changes the phase, unless the volume has it.
 pub(super) fn set_phase(context: &Context<'_>, volume: PersistentVolume<'_>, phase: &str) -> Option<Action> {
-    (volume.status().phase() != phase).then(|| {
-        let mut changed = volume.to_json();
-        PersistentVolumeMut::of(&mut changed)
-            .status()
-            .set_json(json!({"phase": phase, "lastPhaseTransitionTime": context.now.text()}));
-        Action::status(Kind::PersistentVolume, changed)
-    })
+    (volume.status().phase() != phase).then(|| write_phase(context, volume, phase, ""))
 }
 
-/// Other volumes than simulated ones are deleted by their provisioner, and would have to be wiped by a pod.
+fn write_phase(context: &Context<'_>, volume: PersistentVolume<'_>, phase: &str, message: &str) -> Action {
+    let mut changed = volume.to_json();
+    let mut fields = PersistentVolumeMut::of(&mut changed);
+    fields.status().phase().set(phase);
+    fields.status().message().set(message);
+    fields.status().last_phase_transition_time().set(context.now.text());
+    Action::status(Kind::PersistentVolume, changed)
+}
+
 fn release(context: &Context<'_>, volume: PersistentVolume<'_>) -> Vec<Action> {
     if !matches!(volume.status().phase(), "Released" | "Failed") {
-        return set_phase(context, volume, "Released").into_iter().collect();
+        return vec![write_phase(context, volume, "Released", "")];
     }
-    match policy(volume) {
-        _ if !is_simulated(volume) || volume.is_terminating() => Vec::new(),
-        "Delete" => {
-            vec![Action::confirm_unchanged(volume), Action::delete(volume)]
+    match disposal::decide(context.cache, volume) {
+        Disposal::Keep => Vec::new(),
+        Disposal::Delete if volume.is_terminating() => {
+            let unprotected = disposal::without_protection(volume);
+            unprotected.map(|changed| Action::update(Kind::PersistentVolume, changed)).into_iter().collect()
         }
-        "Recycle" => vec![unbind(volume, true)],
-        _ => Vec::new(),
+        Disposal::Delete => vec![Action::confirm_unchanged(volume), Action::delete(volume)],
+        Disposal::Reuse => vec![unbind(volume, true)],
+        Disposal::Wait(reason, why) => vec![Action::event(volume, reason, why)],
+        Disposal::Fail(..) if volume.status().phase() == "Failed" => Vec::new(),
+        Disposal::Fail(reason, why) => {
+            vec![write_phase(context, volume, "Failed", &why), Action::warning(volume, reason, why)]
+        }
     }
 }
 

@@ -151,3 +151,16 @@ fn a_volume_is_released_only_after_the_server_has_confirmed_that_its_claim_is_go
     cluster.settle();
     assert_eq!(cluster.get::<PersistentVolume>("v").status().phase(), "Released");
 }
+
+#[test]
+fn a_released_host_path_volume_in_tmp_is_deleted() {
+    let more = json!({"hostPath": {"path": "/tmp/v"}, "persistentVolumeReclaimPolicy": "Delete"});
+    let (kind, mut provisioned) = volume("v", "1Gi", more);
+    meta::of_mut(&mut provisioned)
+        .set_annotation("pv.kubernetes.io/provisioned-by", "kubernetes.io/host-path");
+    let mut cluster = cluster(vec![(kind, provisioned), claim("a", "1Gi", json!({}))]);
+    assert!(cluster.get::<PersistentVolume>("v").meta().has_finalizer("kubernetes.io/pv-controller"));
+    cluster.change(Kind::PersistentVolume, "v", |volume| volume["spec"]["claimRef"]["uid"] = json!("gone"));
+    cluster.settle();
+    assert_eq!(cluster.cache.count(Kind::PersistentVolume), 0);
+}
