@@ -1,13 +1,17 @@
 //! The families of histories, one file each.
 
+mod attachment;
 mod autoscaler;
 mod cron_job;
 mod daemon_set;
 mod deployment;
 mod disruption;
+mod endpoints;
 mod job;
+mod quota;
 mod replica_set;
 mod stateful_set;
+mod volume;
 
 // Shared by families.
 mod workloads;
@@ -17,14 +21,18 @@ use anyhow::{Context as _, Result};
 use crate::family::Family;
 
 pub(crate) const ALL: &[&Family] = &[
+    &attachment::FAMILY,
     &autoscaler::FAMILY,
     &cron_job::FAMILY,
     &daemon_set::FAMILY,
     &deployment::FAMILY,
     &disruption::FAMILY,
+    &endpoints::FAMILY,
     &job::FAMILY,
+    &quota::FAMILY,
     &replica_set::FAMILY,
     &stateful_set::FAMILY,
+    &volume::FAMILY,
 ];
 
 pub(crate) fn find(name: &str) -> Result<&'static Family> {

@@ -20,26 +20,37 @@ const fn cluster_wide(kind: &'static str, api_version: &'static str, plural: &'s
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
 const RESOURCES: &[Resource] = &[
+    cluster_wide("CSIDriver", "storage.k8s.io/v1", "csidrivers"),
+    namespaced("ConfigMap", "v1", "configmaps"),
     namespaced("ControllerRevision", "apps/v1", "controllerrevisions"),
     namespaced("CronJob", "batch/v1", "cronjobs"),
     cluster_wide("CustomResourceDefinition", "apiextensions.k8s.io/v1", "customresourcedefinitions"),
     namespaced("DaemonSet", "apps/v1", "daemonsets"),
     namespaced("Deployment", "apps/v1", "deployments"),
+    namespaced("EndpointSlice", "discovery.k8s.io/v1", "endpointslices"),
+    namespaced("Endpoints", "v1", "endpoints"),
     namespaced("Event", "v1", "events"),
     namespaced("ExternalMetricValue", "external.metrics.k8s.io/v1beta1", "queue"),
     namespaced("HorizontalPodAutoscaler", "autoscaling/v2", "horizontalpodautoscalers"),
     namespaced("Job", "batch/v1", "jobs"),
     cluster_wide("Namespace", "v1", "namespaces"),
     cluster_wide("Node", "v1", "nodes"),
+    cluster_wide("PersistentVolume", "v1", "persistentvolumes"),
     namespaced("PersistentVolumeClaim", "v1", "persistentvolumeclaims"),
     namespaced("Pod", "v1", "pods"),
     namespaced("PodDisruptionBudget", "policy/v1", "poddisruptionbudgets"),
     namespaced("PodMetrics", "metrics.k8s.io/v1beta1", "pods"),
     namespaced("ReplicaSet", "apps/v1", "replicasets"),
     namespaced("ReplicationController", "v1", "replicationcontrollers"),
+    namespaced("ResourceClaim", "resource.k8s.io/v1", "resourceclaims"),
+    namespaced("ResourceQuota", "v1", "resourcequotas"),
+    namespaced("Service", "v1", "services"),
     namespaced("StatefulSet", "apps/v1", "statefulsets"),
+    cluster_wide("StorageClass", "storage.k8s.io/v1", "storageclasses"),
     cluster_wide("ValidatingAdmissionPolicy", ADMISSION, "validatingadmissionpolicies"),
     cluster_wide("ValidatingAdmissionPolicyBinding", ADMISSION, "validatingadmissionpolicybindings"),
+    cluster_wide("VolumeAttachment", "storage.k8s.io/v1", "volumeattachments"),
+    cluster_wide("VolumeAttributesClass", "storage.k8s.io/v1", "volumeattributesclasses"),
 ];
 
 impl Resource {

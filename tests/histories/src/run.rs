@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
 use apimachinery::views::View;
 use apimachinery::views::corev1::Event;
+use apimachinery::views::storagev1::VolumeAttachment;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions, Value};
 use parking_lot::Mutex;
@@ -197,11 +198,14 @@ impl Cluster {
     }
 }
 
-/// The names of the histories that an object may belong to: its namespace, or a beginning of its name.
+/// The names of the histories that an object may belong to: its namespace, or a beginning of its name. An attachment,
+/// whose name is a hash, belongs to the history of its node.
 fn histories_of(object: &Value, is_event: bool) -> impl Iterator<Item = &str> {
     let (about, meta) = (Event::of(object).involved_object(), meta::of(object));
     let (namespace, name) =
         if is_event { (about.namespace(), about.name()) } else { (meta.namespace(), meta.name()) };
+    let attachment = VolumeAttachment::of(object).spec();
+    let name = if attachment.attacher().is_empty() { name } else { attachment.node_name() };
     let text = if namespace.is_empty() { name } else { namespace };
     text.match_indices('-').map(|(end, _)| &text[..end]).chain([text])
 }

@@ -74,7 +74,7 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
 }
 
 fn refusal_policy() -> Vec<Request> {
-    let rule = json!({"apiGroups": ["", "apps", "batch"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*"]});
+    let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*"]});
     let allowed = format!(
         "!request.userInfo.username.endsWith('-controller') || \
          namespaceObject.metadata.labels.{REFUSES} != request.operation + '.' + request.resource.resource"
