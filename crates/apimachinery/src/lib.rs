@@ -10,6 +10,7 @@
 //!
 //! Not here: HTTP, storage, authorization (the API server), a client (crates/kubeclient).
 
+pub mod address;
 pub mod amounts;
 mod checks;
 pub mod cidr;

@@ -11,6 +11,8 @@ use std::ops::{Add, AddAssign, Sub, SubAssign};
 use crate::Value;
 
 const NANOS: i128 = 1_000_000_000;
+const SCALE_MIN: i8 = -9;
+const SCALE_MAX: i8 = 29;
 /// Further digits are ignored, because no resource has such precision.
 const DIGITS_MAX: usize = 64;
 
@@ -18,6 +20,8 @@ const DIGITS_MAX: usize = 64;
 pub struct Quantity {
     nanos: i128,
     format: Format,
+    /// The power of ten of the last digit that upstream keeps: -3 for `1000m`, and `SCALE_MIN` for a long number
+    scale: i8,
 }
 
 /// The notation in which a quantity was written and is printed.
@@ -43,14 +47,14 @@ pub enum QuantityError {
 }
 
 impl Quantity {
-    pub const ZERO: Quantity = Quantity { nanos: 0, format: Format::DecimalSi };
+    pub const ZERO: Quantity = Quantity { nanos: 0, format: Format::DecimalSi, scale: 0 };
 
     pub fn from_units(units: i64, format: Format) -> Quantity {
-        Quantity { nanos: i128::from(units) * NANOS, format }
+        Quantity { nanos: i128::from(units) * NANOS, format, scale: 0 }
     }
 
     pub fn from_millis(millis: i64) -> Quantity {
-        Quantity { nanos: i128::from(millis) * (NANOS / 1000), format: Format::DecimalSi }
+        Quantity { nanos: i128::from(millis) * (NANOS / 1000), format: Format::DecimalSi, scale: -3 }
     }
 
     pub fn parse(text: &str) -> Result<Quantity, QuantityError> {
@@ -67,7 +71,8 @@ impl Quantity {
         };
         check_suffix_shape(suffix)?;
         let (base, exponent, mut format) = interpret_suffix(suffix).ok_or(QuantityError::Suffix)?;
-        if unsigned.is_empty() || unsigned.starts_with(|c: char| !c.is_ascii_digit() && c != '.') {
+        let short = short_scale(whole, fraction, base, exponent);
+        if short.is_none() && whole.is_empty() && fraction.is_empty() {
             return Err(QuantityError::Numeric);
         }
         let (magnitude, exact_units) = scale(whole, fraction, base, exponent)?;
@@ -78,7 +83,11 @@ impl Quantity {
                 format = Format::DecimalSi;
             }
         }
-        Ok(Quantity { nanos: if negative { -nanos } else { nanos }, format })
+        Ok(Quantity {
+            nanos: if negative { -nanos } else { nanos },
+            format,
+            scale: short.unwrap_or(SCALE_MIN),
+        })
     }
 
     /// A quantity in JSON: a string, or a number as its text.
@@ -106,13 +115,25 @@ impl Quantity {
         let unit = NANOS / 1000;
         let rest = self.nanos % unit;
         let nanos = if rest == 0 { self.nanos } else { self.nanos - rest + rest.signum() * unit };
-        Quantity { nanos, format: self.format }
+        Quantity { nanos, ..self }
     }
 
     /// For ratios and percentages only.
     #[allow(clippy::cast_precision_loss)] // the caller asks for an approximation
     pub fn to_f64(self) -> f64 {
         self.nanos as f64 / NANOS as f64
+    }
+
+    /// The whole units, if the quantity was written without fractions and with few digits: not `1000m` or `1.5Gi`.
+    pub fn as_integer(self) -> Option<i64> {
+        i64::try_from(self.nanos / NANOS).ok().filter(|_| self.scale >= 0)
+    }
+
+    /// The digits times a power of ten, with upstream's rounding errors: `700m` is 0.7000000000000001.
+    pub fn as_approximate_float(self) -> f64 {
+        let digits = (self.nanos / 10_i128.pow(self.scale.abs_diff(SCALE_MIN).into())) as f64;
+        let power = 10_i128.pow(self.scale.unsigned_abs().into()) as f64;
+        digits * if self.scale < 0 { 1.0 / power } else { power }
     }
 
     pub fn is_zero(self) -> bool {
@@ -125,6 +146,16 @@ impl Quantity {
 
     pub fn format(self) -> Format {
         self.format
+    }
+
+    /// The sum or difference `nanos` of two quantities. It keeps the notation of the left side unless that is zero.
+    fn combined(self, other: Quantity, nanos: i128) -> Quantity {
+        match (self.nanos, other.nanos) {
+            (0, 0) => Quantity { format: other.format, ..self },
+            (0, _) => Quantity { nanos, ..other },
+            (_, 0) => self,
+            _ => Quantity { nanos, format: self.format, scale: self.scale.min(other.scale) },
+        }
     }
 
     fn rounded_up(self, unit: i128) -> i64 {
@@ -174,6 +205,17 @@ fn interpret_suffix(suffix: &str) -> Option<(u8, i32, Format)> {
         }
     };
     Some(known)
+}
+
+/// The scale of a number that upstream keeps in 64 bits.
+fn short_scale(whole: &str, fraction: &str, base: u8, exponent: i32) -> Option<i8> {
+    let digits = whole.trim_start_matches('0').len().max(1) + fraction.len();
+    if base == 2 {
+        return (fraction.is_empty() && digits + exponent.unsigned_abs() as usize * 3 / 10 <= 14)
+            .then_some(0);
+    }
+    let scale = (i64::from(exponent) - fraction.len() as i64).min(SCALE_MAX.into());
+    i8::try_from(scale).ok().filter(|scale| digits <= 18 && *scale >= SCALE_MIN)
 }
 
 /// Computes `whole.fraction` × base^exponent in nano-units, rounded up. Also returns whether the result is at least one
@@ -270,13 +312,11 @@ impl Ord for Quantity {
     }
 }
 
-/// The sum keeps the notation of the left side unless that is zero.
 impl Add for Quantity {
     type Output = Quantity;
 
     fn add(self, other: Quantity) -> Quantity {
-        let format = if self.nanos == 0 { other.format } else { self.format };
-        Quantity { nanos: self.nanos.saturating_add(other.nanos), format }
+        self.combined(other, self.nanos.saturating_add(other.nanos))
     }
 }
 
@@ -284,8 +324,7 @@ impl Sub for Quantity {
     type Output = Quantity;
 
     fn sub(self, other: Quantity) -> Quantity {
-        let format = if self.nanos == 0 { other.format } else { self.format };
-        Quantity { nanos: self.nanos.saturating_sub(other.nanos), format }
+        self.combined(other, self.nanos.saturating_sub(other.nanos))
     }
 }
 
@@ -354,7 +393,7 @@ mod tests {
 
     #[test]
     fn what_is_no_quantity_is_refused() {
-        for text in ["", "x", "1x", "1 Ki", "1.1.1", "--1", "1KiB", "1mm", "1e", "Ki", "+", "1e99", "é"] {
+        for text in ["", "x", "1x", "1 Ki", "1.1.1", "--1", "1KiB", "1mm", "1e", "Ei", "1e99", "é"] {
             assert!(Quantity::parse(text).is_err(), "{text}");
         }
     }

@@ -135,7 +135,7 @@ fn read(text: &str, request: bool) -> Result<Url, String> {
             Some((user, host)) => (Some(user), host),
             None => (None, authority),
         };
-        url.host = read_host(host)?;
+        url.host = read_host(&url.scheme, host)?;
         url.has_user = user.is_some();
         if let Some(user) = user {
             let fine = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte);
@@ -163,18 +163,29 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     Ok(("", text))
 }
 
-fn read_host(host: &str) -> Result<String, String> {
-    let port = if host.starts_with('[') {
-        let Some(end) = host.rfind(']') else { return Err("missing ']' in host".to_owned()) };
-        &host[end + 1..]
-    } else {
-        host.rfind(':').map_or("", |at| &host[at..])
+fn read_host(scheme: &str, host: &str) -> Result<String, String> {
+    const NO_LITERAL: &str = "invalid IP-literal";
+    let (literal, port) = match host.rfind('[') {
+        Some(0) => {
+            let (literal, port) = host[1..].rsplit_once(']').ok_or("missing ']' in host")?;
+            (Some(literal), port)
+        }
+        Some(_) => return Err(NO_LITERAL.to_owned()),
+        // Other schemes may have lists of hosts.
+        None if matches!(scheme, "http" | "https") => (None, host.find(':').map_or("", |at| &host[at..])),
+        None => (None, host.rfind(':').map_or("", |at| &host[at..])),
     };
     let digits = port.strip_prefix(':');
     if !port.is_empty() && !digits.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit())) {
         return Err(format!("invalid port {} after host", crate::status::quote(port)));
     }
     let host = unescape(host, Part::Host)?;
+    if let Some(literal) = literal {
+        let literal = literal.replacen("%25", "%", 1);
+        if crate::address::parse(&literal).map_err(|error| format!("invalid host: {error}"))?.0.is_ipv4() {
+            return Err(NO_LITERAL.to_owned());
+        }
+    }
     Ok(String::from_utf8_lossy(&host).into_owned())
 }
 

@@ -3,6 +3,24 @@
 /// Number of an expression, used as an index for information about it.
 pub(crate) type Id = usize;
 
+/// The parts of the language that only some expressions have. Stored expressions run with the default, which has more
+/// than kube-apiserver, so that all that was ever accepted keeps working.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dialect {
+    /// `Object{…}`, `JSONPatch{…}`
+    pub(crate) patches: bool,
+    /// `cel.bind`
+    pub(crate) bindings: bool,
+    /// `quantity.sign()` besides `sign(quantity)`
+    pub(crate) sign_as_member: bool,
+}
+
+impl Default for Dialect {
+    fn default() -> Dialect {
+        Dialect { patches: false, bindings: true, sign_as_member: true }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Expr {
     pub(crate) id: Id,
@@ -23,7 +41,7 @@ pub(crate) enum Kind {
     Map(Vec<Entry>),
     Struct(Box<Structure>),
     Fold(Box<Fold>),
-    /// `cel.bind(name, init, body)`
+    /// `cel.bind(name, init, body)`, and the list of `sortBy`
     Bind(String, Box<Expr>, Box<Expr>),
     OptMap(Box<OptMap>),
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::ast::{Call, Expr, Fold, GATHERED, Id, Kind, Literal, OptMap, Structure};
+use crate::ast::{Call, Dialect, Expr, Fold, GATHERED, Id, Kind, Literal, OptMap, Structure};
 use crate::declare::Declared;
 use crate::issues::Issue;
 use crate::library::{self, Overload, patches};
@@ -41,8 +41,11 @@ pub(crate) enum Name {
     Function(String),
 }
 
-/// `patches`: whether the expression may build patches.
-pub(crate) fn check(parsed: &Parsed, variables: &[Variable], patches: bool) -> Result<Checked, Vec<Issue>> {
+pub(crate) fn check(
+    parsed: &Parsed,
+    variables: &[Variable],
+    dialect: Dialect,
+) -> Result<Checked, Vec<Issue>> {
     let count = parsed.places.len();
     let checked = Checked {
         types: vec![Type::Error; count],
@@ -51,7 +54,7 @@ pub(crate) fn check(parsed: &Parsed, variables: &[Variable], patches: bool) -> R
     };
     let scope = variables.iter().map(|variable| (variable.name.clone(), variable.type_.clone())).collect();
     let (bindings, issues) = (Bindings::default(), Vec::new());
-    let mut checker = Checker { parsed, patches, checked, scope, bindings, issues };
+    let mut checker = Checker { parsed, dialect, checked, scope, bindings, issues };
     checker.expr(&parsed.root);
     if !checker.issues.is_empty() {
         return Err(checker.issues);
@@ -65,7 +68,7 @@ pub(crate) fn check(parsed: &Parsed, variables: &[Variable], patches: bool) -> R
 
 struct Checker<'a> {
     parsed: &'a Parsed,
-    patches: bool,
+    dialect: Dialect,
     checked: Checked,
     /// The innermost variable comes last.
     scope: Vec<(String, Type)>,
@@ -181,7 +184,7 @@ impl Checker<'_> {
 
     fn structure(&mut self, id: Id, structure: &Structure) -> Type {
         let name = structure.name.strip_prefix('.').unwrap_or(&structure.name);
-        if !self.patches || !patches::is_type(name) {
+        if !self.dialect.patches || !patches::is_type(name) {
             if library::type_named(name).is_none() {
                 return self.undeclared(id, &structure.name);
             }
@@ -207,7 +210,7 @@ impl Checker<'_> {
     }
 
     fn overloads(&self, function: &str) -> Option<&'static [Overload]> {
-        library::overloads(function).filter(|_| self.patches || function != patches::ESCAPE)
+        library::overloads(function).filter(|_| self.dialect.patches || function != patches::ESCAPE)
     }
 
     fn field(&mut self, id: Id, operand: &Expr, field: &str) -> Type {
@@ -375,7 +378,9 @@ impl Checker<'_> {
         }
         let mut found: Option<Type> = None;
         for overload in overloads.iter().filter(|overload| overload.member == member) {
-            if overload.args.len() != args.len() {
+            if overload.args.len() != args.len()
+                || overload.id == "member_sign" && !self.dialect.sign_as_member
+            {
                 continue;
             }
             let mut letters: Vec<(char, Type)> = Vec::new();

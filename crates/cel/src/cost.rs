@@ -144,7 +144,7 @@ impl Estimator<'_> {
                 self.known[expr.id].place = self.part(operand.id, |declared| {
                     let attribute =
                         || declared.elements().filter(|value| value.name == crate::declare::ATTRIBUTE);
-                    declared.field_or_word(field).or_else(attribute).cloned()
+                    declared.field(field).or_else(attribute).cloned()
                 });
                 if is_part { cost.plus(ONE) } else { cost }
             }

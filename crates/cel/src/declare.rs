@@ -178,10 +178,8 @@ pub(crate) fn describes_itself(schema: &Schema) -> bool {
 pub(crate) fn of_every_resource(field: &str) -> Option<&'static Schema> {
     static SCHEMAS: std::sync::OnceLock<[Schema; 2]> = std::sync::OnceLock::new();
     let [text, metadata] = SCHEMAS.get_or_init(|| {
-        let name = Schema::string(Some(253));
-        // Generating a name adds at least one character.
-        let generate_name = Schema::string(Some(252));
-        let metadata = Schema::object(vec![("name".into(), name), ("generateName".into(), generate_name)]);
+        let metadata =
+            Schema::object(["name", "generateName"].map(|name| (name.into(), Schema::string(None))).into());
         [Schema::string(None), metadata]
     });
     match field {

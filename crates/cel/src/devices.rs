@@ -27,7 +27,7 @@ static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
         ("driver", declared("string", Shape::Plain(Type::String), DRIVER_LENGTH_MAX)),
     ];
     let fields = fields.into_iter().map(|(name, field)| (name.to_owned(), field)).collect();
-    Environment::new().declare_data(
+    Environment::new().for_new_expressions(true).declare_data(
         "device",
         &declared("kubernetes.DRADevice", Shape::Object(fields), 0),
         false,

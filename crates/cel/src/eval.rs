@@ -11,7 +11,7 @@ use std::sync::Arc;
 use apimachinery::pattern::Pattern;
 
 use crate::plan::{CallNode, FoldNode, Node, StructNode};
-use crate::value::{Evaluated, Failure, List, Map, Structure, Value, equal};
+use crate::value::{Evaluated, Failure, List, Map, Structure, Value, equal, is_comparable};
 use price::price;
 pub(crate) use scope::Scope;
 
@@ -51,7 +51,6 @@ impl<'a> Run<'a, '_> {
             }
             Node::Select { operand, field, optional } => {
                 let operand = self.base(operand)?;
-                self.pay(1)?;
                 let key = Value::text(Arc::clone(field));
                 self.part(operand, &key, *optional)
             }
@@ -62,7 +61,6 @@ impl<'a> Run<'a, '_> {
             Node::Index { operand, index, optional } => {
                 let operand = self.base(operand)?;
                 let index = self.read(index)?;
-                self.pay(1)?;
                 self.part(operand, &index, *optional)
             }
             Node::And(terms) => self.decide(terms, false),
@@ -75,7 +73,13 @@ impl<'a> Run<'a, '_> {
             Node::Equal { sides, negated } => {
                 let sides = [self.eval(&sides[0])?, self.eval(&sides[1])?];
                 self.pay(price("_==_", "equals", &sides))?;
-                Ok(Value::Bool(equal(&sides[0], &sides[1])? != *negated))
+                let same = if is_comparable(&sides) {
+                    equal(&sides[0], &sides[1])
+                } else {
+                    Err(Failure::NO_OVERLOAD)
+                };
+                // What cannot be compared is not equal.
+                Ok(Value::Bool(if *negated { same != Ok(true) } else { same? }))
             }
             Node::NotStrictlyFalse(value) => {
                 let value = self.eval(value);
@@ -90,7 +94,7 @@ impl<'a> Run<'a, '_> {
                 Value::Optional(Some(value)) if *unwraps => Ok((*value).clone()),
                 Value::Optional(Some(value)) => Ok(Value::Optional(Some(value))),
                 Value::Optional(None) => self.eval(&sides[1]),
-                _ => Err(Failure::NO_OVERLOAD),
+                other => Ok(other),
             },
             Node::Call(call) => self.call(call),
             Node::List(items) => self.list(items),
@@ -98,27 +102,33 @@ impl<'a> Run<'a, '_> {
             Node::Struct(structure) => self.structure(structure),
             Node::Fold(fold) => self.fold(fold),
             Node::Bind(parts) => {
-                self.pay(1)?;
                 let value = self.eval(&parts[0]);
                 self.bound(value, &parts[1])
             }
-            Node::OptMap { target, body, flat } => match self.eval(target)? {
-                Value::Optional(None) => Ok(Value::NONE),
-                Value::Optional(Some(value)) => {
-                    self.pay(6)?;
-                    let result = self.bound(Ok((*value).clone()), body)?;
-                    Ok(if *flat { result } else { Value::some(result) })
-                }
-                _ => Err(Failure::NO_OVERLOAD),
-            },
+            Node::OptMap { target, body, flat } => self.opt_map(target, body, *flat),
         }
     }
 
-    /// Reads a variable without cost, as part of another expression.
+    /// Upstream asks whether the target has a value, and then evaluates the target again.
+    fn opt_map(&mut self, target: &'a Node, body: &'a Node, flat: bool) -> Evaluated<'a> {
+        let before = self.cost;
+        let Value::Optional(value) = self.eval(target)? else { return Err(Failure::NO_OVERLOAD) };
+        let Some(value) = value else { return self.pay(2).map(|()| Value::NONE) };
+        self.pay(self.cost.saturating_sub(before) + 2 + u64::from(!flat))?;
+        let result = self.bound(Ok((*value).clone()), body)?;
+        Ok(if flat { result } else { Value::some(result) })
+    }
+
+    /// As a branch or an index, a variable costs nothing. Its fields and items do.
     fn read(&mut self, node: &'a Node) -> Evaluated<'a> {
         match node {
             Node::Global(at) => self.scope.get(*at),
             Node::Local(slot) => self.locals[*slot].clone(),
+            Node::Select { .. } | Node::Index { .. } => {
+                let value = self.eval(node);
+                self.cost = self.cost.saturating_sub(1);
+                value
+            }
             node => self.eval(node),
         }
     }
@@ -162,17 +172,16 @@ impl<'a> Run<'a, '_> {
     }
 
     /// A field, item or member. With `optional`, or in an optional value, a missing one is no error.
-    fn part(&self, operand: Value<'a>, key: &Value<'a>, optional: bool) -> Evaluated<'a> {
+    fn part(&mut self, operand: Value<'a>, key: &Value<'a>, optional: bool) -> Evaluated<'a> {
         let (operand, was_optional) = match operand {
             Value::Optional(None) => return Ok(Value::NONE),
             Value::Optional(Some(inner)) => ((*inner).clone(), true),
             operand => (operand, false),
         };
-        let found = match lookup(&operand, key) {
-            Err(failure) if (optional || was_optional) && failure == Failure::NO_OVERLOAD => None,
-            found => found?,
-        };
-        match (found, optional || was_optional) {
+        let found = lookup(&operand, key);
+        let optional = optional || was_optional;
+        self.pay(u64::from(!optional || matches!(found, Ok(Some(_)))))?;
+        match (found?, optional) {
             (Some(value), false) => Ok(value),
             (Some(value), true) => Ok(Value::some(value)),
             (None, true) => Ok(Value::NONE),
@@ -200,11 +209,9 @@ impl<'a> Run<'a, '_> {
         {
             self.pay(Pattern::weight(pattern) / 20)?;
         }
-        (call.run)(&args).map_err(|failure| match args.first() {
-            Some(value) if failure == Failure::NO_OVERLOAD && lacks(value, &call.function) => {
-                Failure::new(format!("{failure}: {}", call.function))
-            }
-            _ => failure,
+        (call.run)(&args).map_err(|failure| match failure == Failure::NO_OVERLOAD {
+            true => no_overload(&call.function, &args),
+            false => failure,
         })
     }
 
@@ -384,36 +391,37 @@ fn lookup<'a>(operand: &Value<'a>, key: &Value<'a>) -> Result<Option<Value<'a>>,
             Value::String(name) => Ok(structure.member(name).cloned()),
             _ => Err(Failure::NO_OVERLOAD),
         },
-        _ => Err(Failure::NO_OVERLOAD),
+        _ => Ok(None),
     }
 }
 
-/// Whether the operator never accepts values of this type on its left side. Then the error names the type.
-fn lacks(value: &Value<'_>, operator: &str) -> bool {
+/// The error for arguments of other types than a function has. Upstream's text depends on how it binds the function.
+fn no_overload(function: &str, args: &[Value<'_>]) -> Failure {
     use Value::{Bool, Bytes, Double, Duration, Int, List, String, Timestamp, Uint};
-    match operator {
-        "_<_" | "_<=_" | "_>_" | "_>=_" => !matches!(
-            value,
-            Bool(_) | Bytes(_) | Double(_) | Duration(_) | Int(_) | String(_) | Timestamp(_) | Uint(_)
-        ),
-        "_+_" => !matches!(
-            value,
-            Bytes(_) | Double(_) | Duration(_) | Int(_) | List(_) | String(_) | Timestamp(_) | Uint(_)
-        ),
-        "_-_" => !matches!(value, Double(_) | Duration(_) | Int(_) | Timestamp(_) | Uint(_)),
-        "_*_" | "_/_" => !matches!(value, Double(_) | Int(_) | Uint(_)),
-        "_%_" => !matches!(value, Int(_) | Uint(_)),
-        _ => false,
+    let first = args.first().unwrap_or(&Value::Null);
+    let is_number = matches!(first, Double(_) | Int(_) | Uint(_));
+    let is_nameless = match function {
+        "@in" | "!_" | "contains" | "startsWith" | "endsWith" | "containsIP" => true,
+        "_<_" | "_<=_" | "_>_" | "_>=_" => is_number || matches!(first, Bool(_) | Bytes(_)),
+        "_+_" => is_number || matches!(first, Bytes(_) | List(_)),
+        "_-_" | "_*_" | "_/_" => is_number,
+        "_%_" => matches!(first, Int(_) | Uint(_)),
+        "-_" | "size" | "matches" | "sort" | "@sortByAssociatedKeys" => false,
+        _ => {
+            let types: Vec<&str> = args.iter().map(Value::type_name).collect();
+            return Failure::new(format!("no such overload: {function}({})", types.join(", ")));
+        }
+    };
+    if is_nameless || matches!(first, String(_) | Duration(_) | Timestamp(_)) {
+        return Failure::NO_OVERLOAD;
     }
+    Failure::new(format!("no such overload: {function}"))
 }
 
 /// `has(operand.field)`
 fn test<'a>(operand: &Value<'a>, field: &Arc<str>) -> Evaluated<'a> {
     match operand {
-        Value::Optional(None) => Ok(Value::Bool(false)),
         Value::Optional(Some(inner)) => test(inner, field),
-        Value::Map(map) => Ok(Value::Bool(map.get(&Value::text(Arc::clone(field)))?.is_some())),
-        Value::Struct(structure) => Ok(Value::Bool(structure.member(field).is_some())),
-        _ => Err(Failure::NO_OVERLOAD),
+        other => Ok(Value::Bool(lookup(other, &Value::text(Arc::clone(field)))?.is_some())),
     }
 }

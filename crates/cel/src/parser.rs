@@ -5,7 +5,7 @@
 
 mod macros;
 
-use crate::ast::{Call, Entry, Expr, Id, Item, Kind, Literal, Member, Structure};
+use crate::ast::{Call, Dialect, Entry, Expr, Id, Item, Kind, Literal, Member, Structure};
 use crate::declare::is_reserved;
 use crate::issues::Issue;
 use crate::lexer::{Placed, Token, tokens};
@@ -31,14 +31,15 @@ pub(crate) struct Parsed {
     pub(crate) places: Vec<usize>,
 }
 
-pub(crate) fn parse(source: &str) -> Result<Parsed, Issue> {
+pub(crate) fn parse(source: &str, dialect: Dialect) -> Result<Parsed, Issue> {
     let length = source.chars().count();
     if length > LENGTH_MAX {
         let message = format!("expression code point size exceeds limit: size: {length}, limit {LENGTH_MAX}");
         return Err(Issue { at: None, message });
     }
     let tokens = tokens(source)?;
-    let mut parser = Parser { source, tokens, next: 0, nesting: 0, open: Vec::new(), places: Vec::new() };
+    let mut parser =
+        Parser { source, dialect, tokens, next: 0, nesting: 0, open: Vec::new(), places: Vec::new() };
     let root = parser.expr()?;
     match parser.peek().token {
         Token::End => Ok(Parsed { root, places: parser.places }),
@@ -53,6 +54,7 @@ pub(crate) fn parse(source: &str) -> Result<Parsed, Issue> {
 
 pub(crate) struct Parser<'a> {
     source: &'a str,
+    dialect: Dialect,
     /// The last token marks the end.
     tokens: Vec<Placed>,
     next: usize,

@@ -72,6 +72,7 @@ impl Expression {
 #[derive(Debug)]
 pub struct Variables {
     has_params: bool,
+    are_new: bool,
     object: Type,
     params: Type,
     composed: Vec<Composed>,
@@ -117,7 +118,13 @@ const FIXED: usize = 8;
 
 impl Variables {
     pub fn new(has_params: bool) -> Variables {
-        Variables { has_params, object: Type::Dyn, params: Type::Dyn, composed: Vec::new() }
+        Variables { has_params, are_new: false, object: Type::Dyn, params: Type::Dyn, composed: Vec::new() }
+    }
+
+    /// For the validation of new expressions: refuses what kube-apiserver does not compile.
+    #[must_use]
+    pub fn for_new_expressions(self) -> Variables {
+        Variables { are_new: true, ..self }
     }
 
     /// Checks expressions with known types of the objects and parameters.
@@ -187,6 +194,9 @@ impl Variables {
         for variable in &self.composed {
             environment =
                 environment.declare(&format!("variables.{}", variable.name), variable.type_.clone());
+        }
+        if self.are_new {
+            environment = environment.for_new_expressions(false);
         }
         match kind {
             Kind::Configuration | Kind::Patch => environment.with_patches(),

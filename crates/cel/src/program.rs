@@ -11,6 +11,7 @@
 
 use std::sync::Arc;
 
+use crate::ast::Dialect;
 use crate::checker::{self, Variable};
 use crate::cost::{self, CostRange};
 use crate::declare::Declared;
@@ -28,7 +29,7 @@ use crate::value::{Evaluated, Value};
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     variables: Vec<Variable>,
-    patches: bool,
+    dialect: Dialect,
 }
 
 /// Why an expression cannot run.
@@ -81,15 +82,20 @@ impl Environment {
 
     /// Lets expressions build patches: `Object.spec{…}`, `JSONPatch{…}`.
     pub(crate) fn with_patches(self) -> Environment {
-        Environment { patches: true, ..self }
+        Environment { dialect: Dialect { patches: true, ..self.dialect }, ..self }
+    }
+
+    /// For the validation of new expressions: refuses what kube-apiserver does not compile. `bindings` keeps `cel.bind`.
+    pub(crate) fn for_new_expressions(self, bindings: bool) -> Environment {
+        Environment { dialect: Dialect { bindings, sign_as_member: false, ..self.dialect }, ..self }
     }
 
     /// Parses, checks and plans an expression, and estimates its cost.
     pub fn compile(&self, source: &str) -> Result<Program, ProgramError> {
         let refused = |found: &[issues::Issue]| ProgramError::Compilation(issues::display(source, found));
-        let parsed = parser::parse(source).map_err(|issue| refused(&[issue]))?;
+        let parsed = parser::parse(source, self.dialect).map_err(|issue| refused(&[issue]))?;
         let checked =
-            checker::check(&parsed, &self.variables, self.patches).map_err(|found| refused(&found))?;
+            checker::check(&parsed, &self.variables, self.dialect).map_err(|found| refused(&found))?;
         let literals = literals::check(&parsed, &checked);
         if !literals.is_empty() {
             return Err(refused(&literals));

@@ -176,7 +176,7 @@ impl Run<'_> {
     ) {
         const EXHAUSTED: &str =
             "validation failed due to running out of cost budget, no further validation rules will be run";
-        if site.rules.is_empty() {
+        if site.rules.is_empty() && !site.lacks_type {
             return;
         }
         let type_ = schema.type_.map_or("", Type::name);
@@ -186,6 +186,11 @@ impl Run<'_> {
             bad_value: Some(Json::from(type_)),
             detail: why,
         };
+        if site.lacks_type {
+            let why =
+                "rule compiler initialization error: failed to convert to declType for CEL validation rules";
+            return self.verdict.errors.push(refuse(why.to_owned()));
+        }
         if *self.budget <= 0 {
             *self.budget = -1;
             return self.verdict.errors.push(refuse(EXHAUSTED.to_owned()));
@@ -223,6 +228,8 @@ impl Run<'_> {
             match outcome.value {
                 Ok(Value::Bool(true)) => {}
                 Ok(_) => {
+                    // As upstream, a message gets the old value itself, also where its type is an optional.
+                    let variables = [variables[0].clone(), old.clone().and_then(Result::ok)];
                     let error = self.refusal(rule, &variables, type_, new, path);
                     self.refused(rule, before, error);
                     if *self.budget < 0 {

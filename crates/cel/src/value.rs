@@ -21,7 +21,7 @@ use serde_json::Value as Json;
 pub(crate) use data::keys_of;
 pub(crate) use data::parse_timestamp;
 pub use data::{DataList, DataMap, of_json};
-pub(crate) use equality::{compare, equal, same_keys};
+pub(crate) use equality::{compare, equal, is_comparable, same_keys};
 pub(crate) use json::misnamed;
 pub use json::to_json;
 pub(crate) use map::BuiltMap;
@@ -203,13 +203,9 @@ impl<'a> Value<'a> {
             Value::List(list) => list.len(),
             Value::Map(map) => map.len(),
             Value::Optional(Some(value)) => return value.size(),
-            Value::Ip(address) | Value::Cidr(address, _) => {
-                if address.is_ipv4() {
-                    4
-                } else {
-                    16
-                }
-            }
+            Value::Ip(IpAddr::V4(_)) => 4,
+            Value::Ip(IpAddr::V6(_)) => 16,
+            Value::Cidr(_, bits) => bits.div_ceil(8).into(),
             _ => 1,
         };
         size as u64
@@ -297,6 +293,7 @@ impl<'a> Map<'a> {
         match (self, key) {
             (Map::Built(map), key) => Ok(map.get(key).cloned()),
             (Map::Data(data), Value::String(key)) => data.get(key),
+            (Map::Data(data), _) if data.schema.is_none() => Ok(None),
             (Map::Data(_), _) => Err(Failure::NO_OVERLOAD),
         }
     }

@@ -97,24 +97,31 @@ fn is_terminating(crd: &Value) -> bool {
 async fn write_status(registry: &Registry, crd: &Object, status: Value) -> Result<bool, Status> {
     let mut new = Value::clone(crd.value());
     CustomResourceDefinitionMut::of(&mut new).status().set_json(status);
-    update(registry, Part::Status, new).await
+    update(registry, new).await
 }
 
-async fn update(registry: &Registry, part: Part, new: Value) -> Result<bool, Status> {
+/// Writes the status and the metadata.
+async fn update(registry: &Registry, new: Value) -> Result<bool, Status> {
     let resource = kinds::find(GROUP, "v1", PLURAL).ok_or_else(Status::no_such_resource)?;
     let caller = User::server();
-    let subresource = if part == Part::Status { "status" } else { "" };
-    let write = Write::by_server(&caller, resource, "", subresource);
+    let write = Write::by_server(&caller, resource, "", "status");
     let name = meta::of(&new).name().to_owned();
     let mut edit = |_: &Value| Ok(new.clone());
-    registry.update(&write, &name, part, Source::Whole, &mut edit).await?;
+    registry.update(&write, &name, Part::Status, Source::Whole, &mut edit).await?;
     Ok(true)
 }
 
 /// Deletes the objects of a deleted CRD, then the CRD. Returns `false` while objects are left.
 async fn finalize(registry: &Registry, crd: &Object) -> Result<bool, Status> {
     let mut empty = Vec::new();
-    if let Some(resources) = custom::Outline::read(crd.record().text()).and_then(custom::resources) {
+    let spec = CustomResourceDefinition::of(crd.value()).spec();
+    let builtin =
+        kinds::Catalog::builtin().find_storage(&format!("{}/{}", spec.group(), spec.names().plural()));
+    let mut outcome = ("NeverEstablished", "resource was never established");
+    if builtin.is_some() {
+        outcome = ("OverlappingBuiltInResource", "instances overlap with built-in resources in storage");
+    } else if let Some(resources) = custom::Outline::read(crd.record().text()).and_then(custom::resources) {
+        outcome = ("InstanceDeletionCompleted", "removed all instances");
         if !delete_all(registry, &resources.stored).await? {
             return report_deletion_in_progress(registry, crd).await.map(|_| false);
         }
@@ -126,7 +133,8 @@ async fn finalize(registry: &Registry, crd: &Object) -> Result<bool, Status> {
         meta::of(&new).finalizers().filter(|name| *name != CLEANUP_FINALIZER).map(str::to_owned).collect();
     if !kept.is_empty() {
         meta::of_mut(&mut new).set_finalizers(&kept);
-        return update(registry, Part::Main, new).await;
+        conditions::set(&mut new["status"], "Terminating", "False", outcome.0, outcome.1, now_s());
+        return update(registry, new).await;
     }
     let resource = kinds::find(GROUP, "v1", PLURAL).ok_or_else(Status::no_such_resource)?;
     let storage = registry.storage();

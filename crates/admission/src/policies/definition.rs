@@ -2,6 +2,8 @@
 //!
 //! Not here: all other validation of such an object (apimachinery).
 
+use std::collections::HashSet;
+
 use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use apimachinery::status::{FieldError, Path};
@@ -30,7 +32,7 @@ pub fn validate(plural: &str, new: &Value, old: Option<&Value>) -> Vec<FieldErro
     let id = ResourceId { group: GROUP, plural };
     match id {
         MUTATING_WEBHOOKS | VALIDATING_WEBHOOKS => {
-            let (root, variables) = (Path::new("webhooks"), Variables::new(false));
+            let (root, variables) = (Path::new("webhooks"), Variables::new(false).for_new_expressions());
             // A mutating webhook has all fields of a validating one.
             let webhooks = |object| ValidatingWebhookConfiguration::of(object).webhooks();
             for (index, webhook) in webhooks(new).iter().enumerate() {
@@ -48,6 +50,11 @@ pub fn validate(plural: &str, new: &Value, old: Option<&Value>) -> Vec<FieldErro
             policy(new, old, &mut errors);
         }
         _ => {}
+    }
+    // An expression that was stored under laxer rules may stay.
+    if let Some(old) = old.filter(|_| !errors.is_empty()) {
+        let known: HashSet<String> = validate(plural, old, None).iter().map(FieldError::body).collect();
+        errors.retain(|error| !known.contains(&error.body()));
     }
     errors
 }
@@ -80,7 +87,7 @@ fn conditions(
 
 fn policy(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
     let (root, spec) = (Path::new("spec"), common_spec(new));
-    let mut variables = Variables::new(spec.param_kind().is_set());
+    let mut variables = Variables::new(spec.param_kind().is_set()).for_new_expressions();
     let has_same_conditions = old.map(common_spec).is_some_and(|old| {
         old.param_kind().json() == spec.param_kind().json()
             && old.match_conditions().json() == spec.match_conditions().json()

@@ -42,9 +42,12 @@ impl Catalog {
                 .is_some_and(|rows| rows.iter().any(|row| row.group == found.group))
         };
         let mut resources = builtin.resources.clone();
-        let (mut stored, mut ending) = (Vec::new(), HashSet::new());
+        let (mut stored, mut unlisted, mut ending) = (Vec::new(), Vec::new(), HashSet::new());
         for definition in definitions.filter(|definition| !is_builtin(&definition.stored)) {
-            resources.extend(definition.served.iter().cloned());
+            let is_established =
+                definition.stored.custom.as_ref().is_none_or(|custom| custom.is_established());
+            if is_established { &mut resources } else { &mut unlisted }
+                .extend(definition.served.iter().cloned());
             stored.push(definition.stored.clone());
             if definition.ending {
                 ending.insert(definition.stored.storage_prefix.clone());
@@ -71,6 +74,10 @@ impl Catalog {
         let mut catalog = Catalog::new(generation, groups, resources);
         // The stored form may be a version that is not served.
         catalog.by_storage.extend(stored.into_iter().map(|stored| (stored.storage_prefix.clone(), stored)));
+        // As upstream, a definition that is not established is served, but missing from discovery.
+        for resource in unlisted {
+            catalog.by_plural.entry(resource.plural.clone()).or_default().push(resource);
+        }
         catalog.ending = ending;
         catalog
     }

@@ -153,6 +153,10 @@ impl Custom {
         CustomResourceDefinition::of(&self.definition).metadata().name()
     }
 
+    pub(super) fn is_established(&self) -> bool {
+        has_condition(&self.definition, "Established")
+    }
+
     fn spec(&self) -> CustomResourceDefinitionSpec<'_> {
         CustomResourceDefinition::of(&self.definition).spec()
     }
@@ -168,7 +172,7 @@ fn age() -> PrinterColumn {
         name: "Age".to_owned(),
         type_: "date".to_owned(),
         format: String::new(),
-        description: String::new(),
+        description: crate::printer::AGE.description.to_owned(),
         priority: 0,
         path: JsonPath::parse(".metadata.creationTimestamp").ok(),
     }
@@ -252,10 +256,10 @@ impl Outline {
 }
 
 /// The resources that a definition adds: those of served versions, the newest first, and the stored form. None before
-/// it is established.
+/// its names are accepted.
 pub fn resources(definition: Outline) -> Option<Resources> {
     let Outline { value: outline, schemas } = definition;
-    if !has_condition(&outline, "Established") {
+    if !has_condition(&outline, "Established") && !has_condition(&outline, "NamesAccepted") {
         return None;
     }
     let versions = CustomResourceDefinition::of(&outline).spec().versions();

@@ -4,11 +4,50 @@ use serde_json::json;
 
 use crate::checks::metadata;
 use crate::kinds::Resource;
-use crate::status::FieldError;
+use crate::status::{FieldError, GroupKind, Status, quote};
 use crate::structural::object::{ScalePaths, at};
 use crate::views::autoscalingv1::{Scale, ScaleMut};
 use crate::views::{View, ViewMut, collect_errors};
 use crate::{Value, meta, names};
+
+/// What a patch finds in the Scale of a custom object that has no replicas.
+const NO_REPLICAS: i64 = i32::MIN as i64;
+
+/// The Scale for a GET.
+pub fn read(resource: &Resource, workload: &Value) -> Result<Value, Status> {
+    match missing_path(resource, workload) {
+        Some(path) => {
+            Err(Status::internal(format!("the spec replicas field {} does not exist", quote(path))))
+        }
+        None => Ok(of(resource, workload)),
+    }
+}
+
+/// The Scale that a request changes.
+pub fn before_write(resource: &Resource, workload: &Value) -> Value {
+    let mut scale = of(resource, workload);
+    if missing_path(resource, workload).is_some() {
+        ScaleMut::of(&mut scale).spec().replicas().set(NO_REPLICAS);
+    }
+    scale
+}
+
+/// [`apply`] with the refusals of a request.
+pub fn write(resource: &Resource, workload: &Value, scale: &Value) -> Result<Value, Status> {
+    if resource.custom.is_some() && Scale::of(scale).spec().replicas() == NO_REPLICAS {
+        let path = quote(&paths(resource).spec_replicas);
+        return Err(Status::bad_request(format!("the spec replicas field {path} cannot be empty")));
+    }
+    let name = meta::of(workload).name();
+    apply(resource, workload, scale)
+        .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), name, &errors))
+}
+
+/// The path of a custom object's replicas, if nothing is there.
+fn missing_path<'r>(resource: &'r Resource, workload: &Value) -> Option<&'r str> {
+    let path = &resource.custom.as_ref()?.scale.as_ref()?.spec_replicas;
+    matches!(at(workload, path), Ok(None)).then_some(path)
+}
 
 /// The Scale of a workload.
 pub fn of(resource: &Resource, workload: &Value) -> Value {
@@ -50,12 +89,13 @@ pub fn replicas_path(resource: &Resource) -> Vec<String> {
 pub fn apply(resource: &Resource, workload: &Value, scale: &Value) -> Result<Value, Vec<FieldError>> {
     let errors = collect_errors(scale, |scale| {
         let scale = scale.typed::<Scale<'_>>();
+        // Of a custom object, only the result is validated.
         if resource.custom.is_none() {
             metadata::prefix(scale.metadata(), names::dns1123_subdomain);
             metadata::common(scale.metadata());
             metadata::known_finalizers(scale.metadata());
+            scale.spec().replicas().not_negative();
         }
-        scale.spec().replicas().not_negative();
     });
     if !errors.is_empty() {
         return Err(errors);

@@ -5,26 +5,28 @@
 //! may keep errors that the old definition had. Source: apiextensions `pkg/apis/apiextensions/validation`. Not here:
 //! metadata other than the name, whether names are free (the controller's task), compiling rules ([`Rules`]).
 
+mod approval;
+mod conversion;
 mod defaults;
 mod form;
 mod keywords;
 mod rules;
 mod versions;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::LazyLock;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-
+pub use approval::Approval;
+pub use conversion::has_invalid_bundle;
 pub use form::is_structural;
 pub use rules::{NoRules, RuleSite, Rules};
 
+use super::formats;
 use super::parse::{list, members, text};
-use crate::status::{FieldError, Path, quote};
-use crate::url::Url;
+use crate::status::{FieldError, Path};
 use crate::{Object, Value, names};
 
-const APPROVAL: &str = "api-approved.kubernetes.io";
 const SPEC: Path<'static> = Path::new("spec");
 
 /// Fills in defaults: other names, no conversion, the first stored version.
@@ -60,53 +62,49 @@ pub fn complete(definition: &mut Value) {
 }
 
 /// Errors that are accepted because the existing definition has them too.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Leniency<'a> {
     old: Option<&'a Value>,
-    /// Sets of items that are not atomic, lists with keys that may be absent
-    old_lists: bool,
+    /// Sets of items that are not atomic
+    old_sets: bool,
+    /// Lists with keys that may be absent
+    old_keys: bool,
     /// Types that do not exist
     old_types: bool,
     /// Versions without a schema
     old_schemaless: bool,
-    pruned_defaults: bool,
+    /// Defaults with unknown fields
+    old_defaults: bool,
 }
 
 /// Validates a new definition.
 pub fn create(definition: &Value, rules: &dyn Rules) -> Vec<FieldError> {
-    let empty = Object::new();
-    let spec = definition.get("spec").and_then(Value::as_object).unwrap_or(&empty);
+    let spec = spec_of(definition);
     let mut errors = Vec::new();
-    let name = definition["metadata"]["name"].as_str().unwrap_or_default();
-    if !name.is_empty() && name != format!("{}.{}", text(plurals(spec), "plural"), text(spec, "group")) {
-        let why = "must be spec.names.plural+\".\"+spec.group";
-        errors.push(FieldError::invalid(&Path::new("metadata").child("name"), name, why));
+    let wanted = format!("{}.{}", text(plurals(spec), "plural"), text(spec, "group"));
+    for field in ["generateName", "name"] {
+        let name = definition["metadata"][field].as_str().unwrap_or_default();
+        if !name.is_empty() && name != wanted {
+            let why = "must be spec.names.plural+\".\"+spec.group";
+            errors.push(FieldError::invalid(&Path::new("metadata").child(field), name, why));
+        }
     }
-    let leniency = Leniency {
-        old: None,
-        old_lists: false,
-        old_types: false,
-        old_schemaless: false,
-        pruned_defaults: true,
-    };
-    content(definition, spec, leniency, rules, &mut errors);
-    approval(definition, None, &mut errors);
+    content(definition, spec, Leniency::default(), rules, &mut errors);
+    approval::validate(definition, None, &mut errors);
     preserve_unknown(spec, None, &mut errors);
     errors
 }
 
 /// Validates a definition that replaces `old`.
 pub fn update(new: &Value, old: &Value, rules: &dyn Rules) -> Vec<FieldError> {
-    let empty = Object::new();
-    let spec = new.get("spec").and_then(Value::as_object).unwrap_or(&empty);
-    let old_spec = old.get("spec").and_then(Value::as_object).unwrap_or(&empty);
-    let schemas = || list(old_spec, "versions").iter().map(|version| &version["schema"]["openAPIV3Schema"]);
+    let (spec, old_spec) = (spec_of(new), spec_of(old));
     let leniency = Leniency {
         old: Some(old),
-        old_lists: schemas().any(keywords::has_loose_lists),
-        old_types: schemas().any(keywords::has_unknown_types),
-        old_schemaless: schemas().any(Value::is_null),
-        pruned_defaults: !schemas().any(keywords::has_unpruned_defaults),
+        old_sets: schemas(old_spec).any(keywords::has_loose_sets),
+        old_keys: schemas(old_spec).any(keywords::has_loose_keys),
+        old_types: schemas(old_spec).any(keywords::has_unknown_types),
+        old_schemaless: schemas(old_spec).any(Value::is_null),
+        old_defaults: schemas(old_spec).any(keywords::has_unpruned_defaults),
     };
     let mut errors = Vec::new();
     content(new, spec, leniency, rules, &mut errors);
@@ -123,9 +121,24 @@ pub fn update(new: &Value, old: &Value, rules: &dyn Rules) -> Vec<FieldError> {
     }
     same(&SPEC.child("group"), text(spec, "group"), text(old_spec, "group"));
     same(&at.child("plural"), text(names, "plural"), text(old_names, "plural"));
-    approval(new, Some(old), &mut errors);
+    approval::validate(new, Some(old), &mut errors);
     preserve_unknown(spec, Some(old_spec), &mut errors);
     errors
+}
+
+/// The formats in a definition's schemas that mean nothing for their types, sorted.
+pub(crate) fn unknown_formats(definition: &Value) -> BTreeSet<&str> {
+    let found = RefCell::new(BTreeSet::new());
+    for schema in schemas(spec_of(definition)) {
+        any_schema(schema, &|node| {
+            let (type_, format) = (text(node, "type"), text(node, "format"));
+            if !format.is_empty() && !formats::applies(format, type_) {
+                found.borrow_mut().insert(format);
+            }
+            false
+        });
+    }
+    found.into_inner()
 }
 
 /// Validates a change of a definition's status.
@@ -135,9 +148,19 @@ pub fn update_status(new: &Value) -> Vec<FieldError> {
     errors
 }
 
+static EMPTY: LazyLock<Object> = LazyLock::new(Object::new);
+
+fn spec_of(definition: &Value) -> &Object {
+    definition["spec"].as_object().unwrap_or(&EMPTY)
+}
+
 fn plurals(spec: &Object) -> &Object {
-    static EMPTY: std::sync::OnceLock<Object> = std::sync::OnceLock::new();
-    spec.get("names").and_then(Value::as_object).unwrap_or_else(|| EMPTY.get_or_init(Object::new))
+    spec.get("names").and_then(Value::as_object).unwrap_or(&EMPTY)
+}
+
+/// Of each version; null if it has none.
+fn schemas(spec: &Object) -> impl Iterator<Item = &Value> {
+    list(spec, "versions").iter().map(|version| &version["schema"]["openAPIV3Schema"])
 }
 
 fn is_established(definition: &Value) -> bool {
@@ -166,8 +189,17 @@ fn content(
         errors.push(FieldError::invalid(&at, group, "should be a domain with at least one dot"));
     }
     choice(&SPEC.child("scope"), text(spec, "scope"), &["Cluster", "Namespaced"], errors);
-    versions::validate(spec, leniency, rules, errors);
-    conversion(spec, leniency, errors);
+    let mut found = Vec::new();
+    versions::validate(spec, leniency, rules, &mut found);
+    // A definition that was stored under laxer rules stays writable.
+    if let Some(old) = leniency.old.filter(|_| !found.is_empty()) {
+        let mut known = Vec::new();
+        versions::validate(spec_of(old), leniency, rules, &mut known);
+        let known: HashSet<String> = known.iter().map(ToString::to_string).collect();
+        found.retain(|error| !known.contains(&error.to_string()));
+    }
+    errors.extend(found);
+    conversion::validate(definition, leniency.old, errors);
     accepted_names(definition, errors);
     stored_versions(definition, spec, errors);
 }
@@ -229,223 +261,23 @@ fn stored_versions(definition: &Value, spec: &Object, errors: &mut Vec<FieldErro
     let status = Path::new("status");
     let at = status.child("storedVersions");
     if stored.is_empty() {
-        errors.push(FieldError::invalid(&at, given.clone(), "must have at least one stored version"));
+        errors.push(FieldError::invalid(&at, Value::Null, "must have at least one stored version"));
         return;
     }
     let versions = list(spec, "versions");
-    for version in versions.iter().filter(|version| version["storage"] == true) {
+    let mut unlisted: BTreeMap<&str, usize> = stored.into_iter().zip(0..).collect();
+    for version in versions {
         let name = version["name"].as_str().unwrap_or_default();
-        if !stored.contains(&name) {
+        if unlisted.remove(name).is_none() && version["storage"] == true {
             let why = format!("must have the storage version {name}");
             errors.push(FieldError::invalid(&at, given.clone(), why));
         }
     }
-    for (index, name) in stored.iter().enumerate() {
-        if versions.iter().all(|version| version["name"] != **name) {
-            let why = format!(
-                "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
-            );
-            errors.push(FieldError::invalid(&at.index(index), *name, why));
-        }
-    }
-}
-
-fn conversion(spec: &Object, leniency: Leniency<'_>, errors: &mut Vec<FieldError>) {
-    let Some(Value::Object(conversion)) = spec.get("conversion") else { return };
-    let path = SPEC.child("conversion");
-    let strategy = text(conversion, "strategy");
-    if strategy != "None" && spec.get("preserveUnknownFields") == Some(&Value::Bool(true)) {
-        let why = "must be None if spec.preserveUnknownFields is true";
-        errors.push(FieldError::invalid(&path.child("strategy"), strategy, why));
-    }
-    choice(&path.child("strategy"), strategy, &["None", "Webhook"], errors);
-    let empty = Object::new();
-    let webhook = conversion.get("webhook").and_then(Value::as_object).unwrap_or(&empty);
-    let (client, reviews) =
-        (webhook.get("clientConfig").and_then(Value::as_object), list(webhook, "conversionReviewVersions"));
-    let (client_path, review_path) =
-        (path.child("webhookClientConfig"), path.child("conversionReviewVersions"));
-    if strategy != "Webhook" {
-        let why = "should not be set when strategy is not set to Webhook";
-        if client.is_some() {
-            errors.push(FieldError::forbidden(&client_path, why));
-        }
-        if !reviews.is_empty() {
-            errors.push(FieldError::forbidden(&review_path, why));
-        }
-        return;
-    }
-    match client {
-        None => errors.push(FieldError::required(&client_path, "required when strategy is set to Webhook")),
-        Some(client) => {
-            webhook_client(client, &client_path, errors);
-            let why = if leniency.old.is_some_and(has_fine_bundle) { bundle_error(client) } else { None };
-            if let Some(why) = why {
-                errors.push(FieldError::invalid(
-                    &client_path.child("caBundle"),
-                    text(client, "caBundle"),
-                    why,
-                ));
-            }
-        }
-    }
-    review_versions(reviews, &review_path, leniency, errors);
-}
-
-/// A valid certificate must not be replaced by an invalid one, because clients may rely on it.
-fn has_fine_bundle(old: &Value) -> bool {
-    let client = old["spec"]["conversion"]["webhook"]["clientConfig"].as_object();
-    is_established(old) && client.is_none_or(|client| bundle_error(client).is_none())
-}
-
-/// The error of a `caBundle` without a certificate. The content of certificates is not checked.
-fn bundle_error(client: &Object) -> Option<&'static str> {
-    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-    let given = text(client, "caBundle");
-    if given.is_empty() {
-        return None;
-    }
-    let bytes = BASE64.decode(given).unwrap_or_default();
-    let pem = String::from_utf8_lossy(&bytes);
-    if !pem.contains("-----BEGIN ") {
-        return Some("unable to load root certificates: unable to parse bytes as PEM block");
-    }
-    let is_certificate = |block: &str| {
-        let body = block.split("-----END CERTIFICATE-----").next().unwrap_or_default();
-        let body: String = body.chars().filter(|c| !c.is_whitespace()).collect();
-        BASE64.decode(body).is_ok_and(|der| der.first() == Some(&0x30))
-    };
-    let any = pem.split(BEGIN).skip(1).any(is_certificate);
-    (!any).then_some("unable to load root certificates: no valid certificate authority data seen")
-}
-
-/// Where a webhook is: a URL or a service.
-fn webhook_client(client: &Object, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    match (client.get("url").and_then(Value::as_str), client.get("service").and_then(Value::as_object)) {
-        (Some(url), None) => webhook_url(url, &path.child("url"), errors),
-        (None, Some(service)) => webhook_service(service, &path.child("service"), errors),
-        _ => errors.push(FieldError::required(path, "exactly one of url or service is required")),
-    }
-}
-
-fn webhook_url(given: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    const FORM: &str = "; desired format: https://host[/path]";
-    let url = match Url::parse(given) {
-        Ok(url) => url,
-        Err(error) => {
-            return errors
-                .push(FieldError::required(path, format!("url must be a valid URL: {error}{FORM}")));
-        }
-    };
-    let mut invalid = |value: &str, why: &str| errors.push(FieldError::invalid(path, value, why));
-    if url.scheme != "https" {
-        invalid(&url.scheme, &format!("'https' is the only allowed URL scheme{FORM}"));
-    }
-    if url.host.is_empty() {
-        invalid("", &format!("host must be specified{FORM}"));
-    }
-    if url.has_user {
-        invalid("", "user information is not permitted in the URL");
-    }
-    if !url.fragment.is_empty() {
-        invalid(&url.fragment, "fragments are not permitted in the URL");
-    }
-    if !url.query.is_empty() {
-        invalid(&url.query, "query parameters are not permitted in the URL");
-    }
-}
-
-fn webhook_service(service: &Object, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    for name in ["name", "namespace"] {
-        if text(service, name).is_empty() {
-            errors.push(FieldError::required(&path.child(name), ""));
-        }
-    }
-    let port = service.get("port").and_then(Value::as_i64).unwrap_or_default();
-    let reasons = names::port_number(port);
-    if !reasons.is_empty() {
-        let why = format!("port is not valid: {}", reasons.join(", "));
-        errors.push(FieldError::invalid(&path.child("port"), port, why));
-    }
-    let at = path.child("path");
-    let given = text(service, "path");
-    let mut invalid = |why: String| errors.push(FieldError::invalid(&at, given, why));
-    match given {
-        "" | "/" => return,
-        "//" => return invalid("segment[0] may not be empty".to_owned()),
-        given if !given.starts_with('/') => invalid("must start with a '/'".to_owned()),
-        _ => {}
-    }
-    let steps = given.get(1..).unwrap_or_default();
-    for (index, step) in steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate() {
-        if step.is_empty() {
-            invalid(format!("segment[{index}] may not be empty"));
-        } else {
-            names::dns1123_subdomain(step).iter().for_each(|why| invalid(format!("segment[{index}]: {why}")));
-        }
-    }
-}
-
-fn review_versions(reviews: &[Value], path: &Path<'_>, leniency: Leniency<'_>, errors: &mut Vec<FieldError>) {
-    const ACCEPTED: [&str; 2] = ["v1", "v1beta1"];
-    if reviews.is_empty() {
-        return errors.push(FieldError::required(path, ""));
-    }
-    let accepts = |reviews: &[Value]| reviews.iter().any(|name| ACCEPTED.iter().any(|known| name == known));
-    let mut seen = BTreeSet::new();
-    for (index, name) in reviews.iter().filter_map(Value::as_str).enumerate() {
-        if !seen.insert(name) {
-            errors.push(FieldError::invalid(&path.index(index), name, "duplicate version"));
-            continue;
-        }
-        let reasons = names::dns1035_label(name).into_iter();
-        errors.extend(reasons.map(|why| FieldError::invalid(&path.index(index), name, why)));
-    }
-    let before = leniency.old.map(|old| &old["spec"]["conversion"]["webhook"]["conversionReviewVersions"]);
-    let before = before.and_then(Value::as_array).filter(|before| !before.is_empty());
-    if !accepts(reviews) && before.is_none_or(|before| accepts(before)) {
-        let why = format!("must include at least one of {}", ACCEPTED.join(", "));
-        errors.push(FieldError::invalid(path, Value::Array(reviews.to_vec()), why));
-    }
-}
-
-/// Groups of the Kubernetes community need the annotation with an approval, or with a statement that there is none.
-fn approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
-    let group = new["spec"]["group"].as_str().unwrap_or_default();
-    let protected = ["k8s.io", "kubernetes.io"];
-    let of_community = |suffix: &&str| {
-        group.strip_suffix(*suffix).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-    };
-    if !protected.iter().any(of_community) {
-        return;
-    }
-    let annotation = |definition: &Value| {
-        definition["metadata"]["annotations"][APPROVAL].as_str().unwrap_or_default().to_owned()
-    };
-    let state = |annotation: &str| match annotation {
-        "" => "missing",
-        text if text.starts_with("unapproved") => "bypassed",
-        text if Url::parse_request(text).is_ok_and(|url| !url.host.is_empty() && !url.scheme.is_empty()) => {
-            "approved"
-        }
-        _ => "invalid",
-    };
-    let given = annotation(new);
-    let now = state(&given);
-    if old.is_some_and(|old| state(&annotation(old)) == now) {
-        return;
-    }
-    let (metadata, see) = (Path::new("metadata"), "see https://github.com/kubernetes/enhancements/pull/1111");
-    let annotations = metadata.child("annotations");
-    let path = annotations.key(APPROVAL);
-    let must = format!("protected groups must have approval annotation {}", quote(APPROVAL));
-    match now {
-        "missing" => errors.push(FieldError::required(&path, format!("{must}, {see}"))),
-        "invalid" => {
-            let why = format!("{must} with either a URL or a reason starting with \"unapproved\", {see}");
-            errors.push(FieldError::invalid(&path, given, why));
-        }
-        _ => {}
+    for (name, index) in unlisted {
+        let why = format!(
+            "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
+        );
+        errors.push(FieldError::invalid(&at.index(index), name, why));
     }
 }
 
@@ -458,15 +290,15 @@ fn preserve_unknown(spec: &Object, old: Option<&Object>, errors: &mut Vec<FieldE
 }
 
 /// Searches a schema and all schemas in it.
-fn any_schema(schema: &Value, found: &dyn Fn(&Object) -> bool) -> bool {
-    let Value::Object(node) = schema else { return false };
+fn any_schema<'a>(schema: &'a Value, found: &dyn Fn(&'a Object) -> bool) -> bool {
+    let node = match schema {
+        Value::Object(node) => node,
+        Value::Array(schemas) => return schemas.iter().any(|schema| any_schema(schema, found)),
+        _ => return false,
+    };
     let inside = |name: &str| node.get(name).is_some_and(|schema| any_schema(schema, found));
-    let in_list = |name: &str| list(node, name).iter().any(|schema| any_schema(schema, found));
     let in_map = |name: &str| members(node, name).any(|(_, schema)| any_schema(schema, found));
     found(node)
-        || inside("items")
-        || inside("not")
-        || inside("additionalProperties")
-        || ["allOf", "anyOf", "oneOf"].into_iter().any(in_list)
+        || ["items", "not", "additionalProperties", "allOf", "anyOf", "oneOf"].into_iter().any(inside)
         || in_map("properties")
 }

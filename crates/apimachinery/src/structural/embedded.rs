@@ -6,6 +6,8 @@ use crate::checks::metadata::common_metadata;
 use crate::json::{self, TypeError};
 use crate::schema::Schema as Kinds;
 use crate::status::{FieldError, Path};
+use crate::views::collect_errors;
+use crate::views::metav1::ObjectMeta;
 use crate::{Object, Value, names};
 
 /// What to do with invalid metadata.
@@ -60,10 +62,12 @@ pub(super) fn read(
                 read_resource(members, on_invalid, unknown)?;
             }
             for (name, value) in members.iter_mut() {
-                if let Some(schema) = schema.member(name) {
+                if let Some(below) = schema.member(name) {
+                    let step =
+                        || if schema.property(name).is_some() { name.clone() } else { format!("[{name}]") };
                     let from = unknown.len();
-                    read(schema, value, on_invalid, unknown).map_err(|error| error.inside(name))?;
-                    json::prefix(unknown, from, |inner| json::member(name, inner));
+                    read(below, value, on_invalid, unknown).map_err(|error| error.inside(&step()))?;
+                    json::prefix(unknown, from, |inner| json::member(&step(), inner));
                 }
             }
         }
@@ -95,6 +99,9 @@ fn read_resource(
         members.remove(name);
     }
     if let Some(metadata) = members.get_mut("metadata") {
+        if metadata.is_null() {
+            *metadata = Value::Object(Object::new());
+        }
         match read_metadata(metadata, on_invalid) {
             Ok(paths) => unknown.extend(paths.iter().map(|path| json::member("metadata", path))),
             Err(error) => {
@@ -166,14 +173,13 @@ fn validate_resource(members: &Object, path: &Path<'_>, errors: &mut Vec<FieldEr
         }
     }
     let Some(Value::Object(metadata)) = members.get("metadata") else { return };
-    let mut found = Vec::new();
-    for name in ["name", "generateName"] {
-        let text = metadata.get(name).and_then(Value::as_str).unwrap_or_default();
-        let reasons = names::path_segment(text);
-        found.extend(
-            reasons.into_iter().map(|why| FieldError::invalid(&Path::new("metadata").child(name), text, why)),
-        );
-    }
+    let mut found = collect_errors(&members["metadata"], |at| {
+        let given = at.typed::<ObjectMeta<'_>>();
+        given.generate_name().format(|prefix| names::path_segment(&format!("{prefix}a")));
+        given.name().format(names::path_segment);
+        given.namespace().format(names::dns1123_label);
+    });
+    found.iter_mut().for_each(|error| error.field.insert_str(0, "metadata."));
     found.extend(common_metadata(metadata));
     errors.extend(
         found.into_iter().map(|error| FieldError { field: format!("{path}.{}", error.field), ..error }),

@@ -1,6 +1,11 @@
 //! Paths in definitions that refer to fields: `.spec.size`, `.spec['my field']`.
 
+use std::sync::LazyLock;
+
 use super::Schema;
+
+/// Of the values of `additionalProperties: true`.
+static UNTYPED: LazyLock<Schema> = LazyLock::new(Schema::default);
 
 impl Schema {
     /// Resolves a path. Returns it in the notation of errors (`spec.size`, `labels[app]`), with the schema of the
@@ -37,7 +42,7 @@ impl Schema {
             };
             schema = if schema.properties.is_empty() {
                 found.push_str(&format!("[{name}]"));
-                schema.additional_values()
+                schema.additional.as_ref().map(|_| schema.additional_values().unwrap_or(&UNTYPED))
             } else {
                 found.push_str(if found.is_empty() { "" } else { "." });
                 found.push_str(&name);

@@ -17,7 +17,7 @@ const FORMATS: &[(&str, Accepts)] = &[
     ("uri", |text| Url::parse_request(text).is_ok()),
     ("email", is_email),
     ("hostname", is_hostname),
-    ("ipv4", |text| parse_ipv4(text).is_some()),
+    ("ipv4", |text| text.contains('.') && address_bits(text).is_some()),
     ("ipv6", |text| text.contains(':') && text.parse::<Ipv6Addr>().is_ok()),
     ("cidr", is_cidr),
     ("mac", is_mac),
@@ -53,6 +53,16 @@ pub fn is_known(format: &str) -> bool {
     of(format).is_some()
 }
 
+/// Whether a format means something for values of a type. `type_` is empty if a schema has none.
+pub(super) fn applies(format: &str, type_: &str) -> bool {
+    match type_ {
+        "" | "string" => is_known(format),
+        "integer" => matches!(format, "int32" | "int64"),
+        "number" => matches!(format, "float" | "double"),
+        _ => false,
+    }
+}
+
 /// Whether a text has that format; true if the format is not known.
 pub fn is_valid(format: &str, text: &str) -> bool {
     of(format).is_none_or(|accepts| accepts(text))
@@ -78,22 +88,34 @@ fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
     parts.next().is_none().then(|| octets.into())
 }
 
-fn is_cidr(text: &str) -> bool {
-    let Some((address, length)) = text.split_once('/') else { return false };
-    let length_max = match (parse_ipv4(address), address.parse::<Ipv6Addr>()) {
-        (Some(_), _) => 32,
-        (None, Ok(_)) => 128,
-        _ => return false,
+/// 32 or 128 for an address, in which any number may have leading zeros.
+fn address_bits(text: &str) -> Option<u32> {
+    if !text.contains(':') {
+        return parse_ipv4(text).map(|_| 32);
+    }
+    let group = |group: &str| match group.contains('.') {
+        true => parse_ipv4(group).map(|address| address.to_string()),
+        false if group.is_empty() => Some(String::new()),
+        false => {
+            u16::from_str_radix(group, 16).ok().filter(|_| is_hex(group)).map(|bits| format!("{bits:x}"))
+        }
     };
-    digits(length) && length.parse::<u32>().is_ok_and(|length| length <= length_max)
+    let groups: Vec<String> = text.split(':').map(group).collect::<Option<_>>()?;
+    groups.join(":").parse::<Ipv6Addr>().ok().map(|_| 128)
 }
 
-/// 6, 8 or 20 bytes as `01:23:…`, `01-23-…` or `0123.4567.…`.
+fn is_cidr(text: &str) -> bool {
+    let Some((address, length)) = text.split_once('/') else { return false };
+    let length = length.parse::<u32>().ok().filter(|_| digits(length));
+    length.zip(address_bits(address)).is_some_and(|(length, bits)| length <= bits)
+}
+
+/// 6, 8 or 20 bytes as `01:23:…`, `01-23-…`, `0123.4567.…` or `012345…`.
 fn is_mac(text: &str) -> bool {
     let (separator, width) = match text.as_bytes() {
         [_, _, separator @ (b':' | b'-'), ..] => (char::from(*separator), 2),
         [_, _, _, _, b'.', ..] => ('.', 4),
-        _ => return false,
+        _ => return matches!(text.len(), 12 | 16 | 40) && is_hex(text),
     };
     let groups: Vec<&str> = text.split(separator).collect();
     matches!(groups.len() * width / 2, 6 | 8 | 20)

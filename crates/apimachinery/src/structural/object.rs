@@ -236,9 +236,10 @@ pub fn finalizer_warnings<'a>(
     old: impl Iterator<Item = &'a str>,
 ) -> Vec<String> {
     const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
-    let old: Vec<&str> = old.collect();
+    let old: std::collections::HashSet<&str> = old.collect();
     let mut added: Vec<&str> = new.filter(|name| !old.contains(name)).collect();
     added.sort_unstable();
+    added.dedup();
     let mut warnings = Vec::new();
     for name in added {
         let say = |why: &str| format!("metadata.finalizers: {}: {why}", quote(name));

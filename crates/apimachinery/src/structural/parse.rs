@@ -50,7 +50,7 @@ fn node(schema: &Value, depth: usize) -> Result<Schema, SchemaError> {
         ("additionalItems", "additionalItems"),
         ("definitions", "definitions"),
     ] {
-        if has(schema, keyword) {
+        if has(schema, keyword) || keyword == "additionalItems" && schema.contains_key(keyword) {
             return Err(SchemaError::Unsupported(name));
         }
     }
@@ -59,7 +59,7 @@ fn node(schema: &Value, depth: usize) -> Result<Schema, SchemaError> {
         return Err(SchemaError::PreserveIsFalse);
     }
     let items = match schema.get("items") {
-        Some(Value::Array(_)) => return Err(SchemaError::ItemsAreMany),
+        Some(Value::Array(many)) if !many.is_empty() => return Err(SchemaError::ItemsAreMany),
         Some(items @ Value::Object(_)) => Some(Box::new(node(items, depth + 1)?)),
         _ => None,
     };

@@ -41,15 +41,13 @@ pub(super) fn validate_in(
     base: Option<&Path<'_>>,
 ) -> Vec<FieldError> {
     let base = base.map(Path::to_string);
-    let validator = Validator { base: base.as_deref(), steps: Cell::new(steps) };
-    let mut errors = validator.value(schema, &Name::Root, value, old).errors;
-    if validator.steps.get() == 0 {
-        let why = "validation was stopped: the schema makes it too costly for an object of this size";
-        errors.push(validator.loose(why.to_owned()));
-    }
-    let mut seen = std::collections::HashSet::new();
-    errors.retain(|error| seen.insert((error.field.clone(), error.body())));
-    errors
+    Validator { base: base.as_deref(), steps: Cell::new(steps), of_default: false }.run(schema, value, old)
+}
+
+/// Errors of a default value in a definition.
+pub(super) fn default(schema: &Schema, value: &Value, path: &Path<'_>) -> Vec<FieldError> {
+    let base = path.to_string();
+    Validator { base: Some(&base), steps: Cell::new(STEPS_MAX), of_default: true }.run(schema, value, None)
 }
 
 /// The way from the validated value to a part of it.
@@ -98,9 +96,36 @@ struct Validator<'a> {
     base: Option<&'a str>,
     /// That are left. At 0 everything counts as valid, and `validate` adds an error.
     steps: Cell<u64>,
+    /// For a default value, upstream ignores `x-kubernetes-int-or-string` and keeps formats that do not apply.
+    of_default: bool,
 }
 
 impl Validator<'_> {
+    fn run(&self, schema: &Schema, value: &Value, old: Option<Correlated<'_>>) -> Vec<FieldError> {
+        let mut errors = self.value(schema, &Name::Root, value, old).errors;
+        if self.steps.get() == 0 {
+            let why = "validation was stopped: the schema makes it too costly for an object of this size";
+            errors.push(self.loose(why.to_owned()));
+        }
+        let mut seen = std::collections::HashSet::new();
+        errors.retain(|error| seen.insert((error.field.clone(), error.body())));
+        errors
+    }
+
+    fn types<'s>(&self, schema: &'s Schema) -> &'s [Type] {
+        match schema.int_or_string && !self.of_default {
+            true => &[Type::Integer, Type::String],
+            false => schema.type_.as_slice(),
+        }
+    }
+
+    /// The format, if it means something for the type.
+    fn format<'s>(&self, schema: &'s Schema) -> &'s str {
+        let type_ = schema.type_.filter(|_| !schema.int_or_string).map_or("", Type::name);
+        let format = schema.format();
+        if self.of_default || !format.is_empty() && formats::applies(format, type_) { format } else { "" }
+    }
+
     /// Whether there are that many steps left.
     fn go(&self, steps: u64) -> bool {
         self.steps.set(self.steps.get().saturating_sub(steps));
@@ -148,18 +173,18 @@ impl Validator<'_> {
         if !self.go(1) {
             return outcome;
         }
-        let types = types(schema);
-        let format = effective_format(schema);
+        let types = self.types(schema);
+        let format = self.format(schema);
         let is_typed = !types.is_empty() || !format.is_empty();
         if value.is_null() {
             if !types.is_empty() && !schema.nullable {
-                outcome.add(self.wrong_type(name, &join(&types), "null"));
+                outcome.add(self.wrong_type(name, &join(types), "null"));
             }
             self.enumeration(schema, name, value, &mut outcome);
         } else {
             if is_typed {
                 outcome.matched += 1;
-                match fits(&types, format, value) {
+                match fits(types, format, value) {
                     Ok(()) => outcome.matched += 1,
                     Err((wanted, found)) => outcome.add(self.wrong_type(name, &wanted, &found)),
                 }
@@ -190,7 +215,7 @@ impl Validator<'_> {
         value: &Value,
         outcome: &mut Outcome,
     ) {
-        let format = effective_format(schema);
+        let format = self.format(schema);
         match value {
             Value::String(text) => {
                 outcome.matched += 1;
@@ -211,6 +236,9 @@ impl Validator<'_> {
                 for problem in range.validate(number, name) {
                     outcome.add(match problem {
                         numbers::Problem::Field(why) => self.invalid(name, value.clone(), why),
+                        numbers::Problem::Factor(factor, why) => {
+                            self.error(FieldErrorKind::Invalid, &name.to_string(), factor, why)
+                        }
                         numbers::Problem::Loose(why) => self.loose(why),
                     });
                 }
@@ -438,29 +466,8 @@ fn best(outcomes: impl Iterator<Item = Outcome>, first_is_enough: bool) -> (usiz
     (valid, closest.unwrap_or_default())
 }
 
-fn types(schema: &Schema) -> Vec<Type> {
-    match schema.type_ {
-        _ if schema.int_or_string => vec![Type::Integer, Type::String],
-        Some(type_) => vec![type_],
-        None => Vec::new(),
-    }
-}
-
 fn join(types: &[Type]) -> String {
     types.iter().map(|type_| type_.name()).collect::<Vec<_>>().join(",")
-}
-
-/// The format, if it means something for the type.
-fn effective_format(schema: &Schema) -> &str {
-    let format = schema.format();
-    let known = match schema.type_ {
-        _ if schema.int_or_string => formats::is_known(format),
-        None | Some(Type::String) => formats::is_known(format),
-        Some(Type::Integer) => matches!(format, "int32" | "int64"),
-        Some(Type::Number) => matches!(format, "float" | "double"),
-        Some(Type::Boolean | Type::Array | Type::Object) => false,
-    };
-    if known { format } else { "" }
 }
 
 /// The error says what was wanted and what was found.
@@ -490,11 +497,11 @@ fn fits(types: &[Type], format: &str, value: &Value) -> Result<(), (String, Stri
     Err((join(types), found.name().to_owned()))
 }
 
-/// For `enum`, where upstream has an equality of its own (kube-openapi converts the value to the type of each choice):
-/// numbers are the same whatever their notation.
-fn same(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),
-        (a, b) => a == b,
+/// For `enum`. Upstream converts the value to the type of each choice, so 1.5 counts as the choice 1.
+fn same(choice: &Value, value: &Value) -> bool {
+    match (choice.as_f64(), value.as_f64()) {
+        (Some(_), Some(_)) if choice.is_i64() && value.is_i64() => choice == value,
+        (Some(choice), Some(value)) => choice == value || choice == value.trunc(),
+        _ => choice == value,
     }
 }

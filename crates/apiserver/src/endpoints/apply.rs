@@ -4,7 +4,7 @@
 
 use apimachinery::patch::apply;
 use apimachinery::rest::scale;
-use apimachinery::status::{GroupKind, Status};
+use apimachinery::status::Status;
 use apimachinery::{Value, json, managed_fields, meta, yaml};
 use apirequest::Body;
 use apirequest::options::{self, FieldValidation, WriteOptions};
@@ -82,7 +82,7 @@ pub(super) async fn apply(mut call: Call<'_>, part: Part) -> Result<Response<Bod
 
 pub(super) async fn apply_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let (options, config) = read(&mut call).await?;
-    let (resource, name, force) = (call.resource.clone(), call.name.clone(), options.force);
+    let (resource, force) = (call.resource.clone(), options.force);
     let write = Write { applies: true, ..call.write(options) };
     let mut edit = |current: &Value| {
         let of_scale = apply::Write {
@@ -93,14 +93,13 @@ pub(super) async fn apply_scale(mut call: Call<'_>) -> Result<Response<Body>, St
             ..write.ownership("autoscaling/v1")
         };
         let path = scale::replicas_path(&resource);
-        let shown = scale::of(&resource, current);
+        let shown = scale::before_write(&resource, current);
         let (applied, owners) = write
             .with_versions(|versions| {
                 apply::apply_scale_across(of_scale, versions, current, &path, shown, &config, force)
             })
             .map_err(|error| error.to_status())?;
-        let mut scaled = scale::apply(&resource, current, &applied)
-            .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), &name, &errors))?;
+        let mut scaled = scale::write(&resource, current, &applied)?;
         meta::of_mut(&mut scaled).set("managedFields", Some(owners).filter(|owners| !owners.is_null()));
         Ok(scaled)
     };

@@ -1,7 +1,7 @@
 //! Subresources: routes each to its endpoint, and serves `scale` and `binding`.
 
 use apimachinery::rest::scale;
-use apimachinery::status::{GroupKind, GroupResource, Status, aggregate};
+use apimachinery::status::{GroupResource, Status, aggregate};
 use apimachinery::{Value, kinds, meta, validate};
 use apirequest::options::{Freshness, WriteOptions};
 use apirequest::{Body, negotiate};
@@ -156,7 +156,7 @@ pub(super) async fn write_scale(
     let resource = call.resource.clone();
     let name = call.name.clone();
     let mut edit = |current: &Value| {
-        let sent = edit(&scale::of(&resource, current))?;
+        let sent = edit(&scale::before_write(&resource, current))?;
         body::check_name(&sent, &name)?;
         let (sent_uid, uid) = (meta::of(&sent).uid(), meta::of(current).uid());
         if source == Source::Patch && !sent_uid.is_empty() && sent_uid != uid {
@@ -165,8 +165,7 @@ pub(super) async fn write_scale(
             let of_scale = format!("{}/scale", resource.plural);
             return Err(Status::conflict(GroupResource::new(&resource.group, &of_scale), &name, why));
         }
-        scale::apply(&resource, current, &sent)
-            .map_err(|errors| Status::invalid(GroupKind::new("autoscaling", "Scale"), &name, &errors))
+        scale::write(&resource, current, &sent)
     };
     let write = call.write(options);
     let updated = call.server.registry().update(&write, &call.name, Part::Main, source, &mut edit).await?;
@@ -178,6 +177,6 @@ pub(super) async fn write_scale(
 
 pub(super) fn scale_response(call: &Call<'_>, workload: &Value) -> Result<Response<Body>, Status> {
     let headers = &call.request.parts().headers;
-    let scale = scale::of(&call.resource, workload);
+    let scale = scale::read(&call.resource, workload)?;
     negotiate::encode_object("autoscaling.v1.Scale", headers, StatusCode::OK, &scale)
 }

@@ -10,6 +10,7 @@ const PATTERN: f64 = 0.25;
 const SELECTOR_TERM: f64 = 50.0;
 /// The longest pattern of a named format that upstream assumes.
 const FORMAT_PATTERN_LENGTH: f64 = 128.0;
+const FORMAT_SIZE_MAX: u64 = 64;
 
 pub(super) struct Estimate {
     pub(super) cost: CostRange,
@@ -155,7 +156,7 @@ impl Estimator<'_> {
             "list_slice" => {
                 let (start, end) =
                     (number(args.first()).unwrap_or(0), number(args.get(1)).unwrap_or(size.max));
-                new_list(1.0, CostRange::fixed(end.saturating_sub(start)))
+                new_list(1.0, CostRange::fixed(end.wrapping_sub(start)))
             }
             "list_reverse" => new_list(1.0, size),
             "list_distinct" => new_list(2.0, size.times(size)),
@@ -204,7 +205,10 @@ impl Estimator<'_> {
                 sized(size.scaled(2.0 * TEXT), replaced(size, old, new))
             }
             ("split", Some(size), _) => {
-                let max = number(args.get(1)).unwrap_or(size.max);
+                let max = match args.get(1).map(|limit| &limit.kind) {
+                    Some(Kind::Literal(Literal::Int(limit))) => limit.cast_unsigned(),
+                    _ => size.max,
+                };
                 sized(size.scaled(2.0 * TEXT), CostRange { min: 0, max })
             }
             ("join", Some(list), separator) => {
@@ -239,19 +243,21 @@ impl Estimator<'_> {
             ("validate", Some(_), Some(size)) => {
                 size.scaled(TEXT).scaled(FORMAT_PATTERN_LENGTH * PATTERN).into()
             }
-            ("_==_", None, Some(_)) if self.is_small(args) => ONE.into(),
+            ("_==_", None, Some(_)) => self.equality(args)?.into(),
             _ => return None,
         })
     }
 
-    /// Types that are compared in constant time.
-    fn is_small(&self, args: &[Expr]) -> bool {
-        args.iter().all(|arg| {
-            matches!(
-                self.checked.types[arg.id],
-                Type::Named("net.IP" | "net.CIDR" | "kubernetes.Quantity" | "kubernetes.Semver")
-            )
-        })
+    /// The cost of comparing two values of a type of Kubernetes.
+    fn equality(&mut self, args: &[Expr]) -> Option<CostRange> {
+        let [a, b] = args else { return None };
+        let (Type::Named(name), Type::Named(_)) = (self.type_(a.id), self.type_(b.id)) else { return None };
+        let max = match *name {
+            "kubernetes.NamedFormat" => FORMAT_SIZE_MAX,
+            "kubernetes.URL" => self.try_size(b).map_or(1, |size| size.max),
+            _ => 1,
+        };
+        Some(CostRange { min: 1, max }.scaled(TEXT))
     }
 }
 

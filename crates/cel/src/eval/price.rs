@@ -1,6 +1,6 @@
 //! Costs of calls at run time.
 //!
-//! The numbers are upstream's, with two differences: joining lists costs as much as it copies, and a pattern that is
+//! The numbers are upstream's, with two differences: joining long lists costs what it copies, and a pattern that is
 //! compiled at run time has the cost of compiling it.
 
 use crate::value::{List, Value};
@@ -78,7 +78,7 @@ pub(super) fn price(function: &str, overload: &str, args: &[Value<'_>]) -> u64 {
         },
         "_+_" => match args.first() {
             Some(Value::String(_) | Value::Bytes(_)) => scaled(size(0) + size(1), TEXT),
-            Some(Value::List(_)) => 1 + scaled(size(0) + size(1), TEXT),
+            Some(Value::List(_)) => 1 + (size(0) + size(1)) / 16,
             _ => 1,
         },
         "sets.contains" | "sets.intersects" => 1 + size(0).saturating_mul(size(1)),
@@ -101,7 +101,8 @@ fn compared(list: Option<&Value<'_>>) -> u64 {
     let Some(Value::List(list)) = list else { return 1 };
     let is_text = matches!(list.get(0), Some(Ok(Value::String(_) | Value::Bytes(_))));
     let size = list.len() as u64;
-    scaled(size.saturating_mul(size), if is_text { 2.0 + TEXT } else { 2.0 }).saturating_add(11)
+    let factor = if is_text { 2.0 + TEXT } else { 2.0 };
+    ((size.saturating_mul(size) as f64 * factor) as u64).saturating_add(11)
 }
 
 /// Number of characters of the joined text.

@@ -196,7 +196,8 @@ masked cidr_masked .(net.CIDR) net.CIDR
 isCIDR is_cidr (string) bool
 quantity string_to_quantity (string) kubernetes.Quantity
 isQuantity is_quantity_string (string) bool
-sign quantity_sign .(kubernetes.Quantity) int
+sign quantity_sign (kubernetes.Quantity) int
+sign member_sign .(kubernetes.Quantity) int
 isGreaterThan quantity_is_greater_than .(kubernetes.Quantity, kubernetes.Quantity) bool
 isGreaterThan semver_is_greater_than .(kubernetes.Semver, kubernetes.Semver) bool
 isLessThan quantity_is_less_than .(kubernetes.Quantity, kubernetes.Quantity) bool

@@ -50,7 +50,7 @@ static FORMATS: &[NamedFormat] = &[
     NamedFormat {
         name: "uuid",
         validate: |text| of_openapi("uuid", text, "does not match the UUID format"),
-        pattern_length: 80,
+        pattern_length: 70,
     },
     NamedFormat {
         name: "byte",
@@ -60,12 +60,12 @@ static FORMATS: &[NamedFormat] = &[
     NamedFormat {
         name: "date",
         validate: |text| of_openapi("date", text, "invalid date"),
-        pattern_length: 80,
+        pattern_length: 71,
     },
     NamedFormat {
         name: "datetime",
         validate: |text| of_openapi("datetime", text, "invalid datetime"),
-        pattern_length: 80,
+        pattern_length: 71,
     },
 ];
 

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use apimachinery::address;
 use apimachinery::quantity::{Format, Quantity};
 use apimachinery::status::quote;
 use apimachinery::url::Url;
@@ -58,7 +59,7 @@ pub(super) fn implementation(function: &str) -> Option<Implementation> {
         "containsIP" => |args| match args {
             [Value::Cidr(net, bits), Value::Ip(address)] => Ok(Value::Bool(covers(*net, *bits, *address))),
             [Value::Cidr(net, bits), Value::String(text)] => {
-                Ok(Value::Bool(covers(*net, *bits, parse_ip(text)?)))
+                Ok(Value::Bool(covers(*net, *bits, parse_ip(text).map_err(|_| Failure::NO_OVERLOAD)?)))
             }
             _ => Err(Failure::NO_OVERLOAD),
         },
@@ -90,7 +91,7 @@ pub(super) fn implementation(function: &str) -> Option<Implementation> {
         "isLessThan" => |args| Ok(Value::Bool(order(args)? == Ordering::Less)),
         "compareTo" => |args| order(args).map(sign),
         "asApproximateFloat" => |args| match args {
-            [Value::Quantity(quantity)] => Ok(Value::Double(quantity.to_f64())),
+            [Value::Quantity(quantity)] => Ok(Value::Double(quantity.as_approximate_float())),
             _ => Err(Failure::NO_OVERLOAD),
         },
         "asInteger" => {
@@ -156,25 +157,18 @@ fn query<'a>(args: &[Value<'a>]) -> Evaluated<'a> {
 }
 
 fn parse_ip(text: &str) -> Result<IpAddr, Failure> {
-    let quoted = quote(text);
-    let address = text.split('%').next().unwrap_or_default().parse::<IpAddr>().map_err(|_| {
-        Failure::new(format!(
-            "IP Address {quoted} parse error during conversion from string: ParseAddr({quoted}): unable to parse IP"
-        ))
-    })?;
-    if text.contains('%') {
-        return Err(Failure::new(format!("IP address {quoted} with zone value is not allowed")));
-    }
-    not_mapped(address, &quoted)
+    let quoted = || quote(text);
+    let why = match address::parse(text) {
+        Err(error) => format!("IP Address {} parse error during conversion from string: {error}", quoted()),
+        Ok((address, "")) if !is_mapped(address) => return Ok(address),
+        Ok((_, "")) => format!("IPv4-mapped IPv6 address {} is not allowed", quoted()),
+        Ok(_) => format!("IP address {} with zone value is not allowed", quoted()),
+    };
+    Err(Failure::new(why))
 }
 
-fn not_mapped(address: IpAddr, quoted: &str) -> Result<IpAddr, Failure> {
-    match address {
-        IpAddr::V6(six) if six.to_ipv4_mapped().is_some() => {
-            Err(Failure::new(format!("IPv4-mapped IPv6 address {quoted} is not allowed")))
-        }
-        address => Ok(address),
-    }
+fn is_mapped(address: IpAddr) -> bool {
+    address.to_canonical() != address
 }
 
 fn of_ip<'a>(args: &[Value<'a>], predicate: fn(&IpAddr) -> bool) -> Evaluated<'a> {
@@ -193,20 +187,14 @@ fn is_link_local(address: &IpAddr) -> bool {
 
 fn parse_cidr(text: &str) -> Result<(IpAddr, u8), Failure> {
     const WHY: &str = "network address parse error during conversion from string";
-    let quoted = quote(text);
-    let refuse = |why: &str| Failure::new(format!("{WHY}: {WHY}: netip.ParsePrefix({quoted}): {why}"));
-    let (address, bits) = text.rsplit_once('/').ok_or_else(|| refuse("no '/'"))?;
-    let address = address.parse::<IpAddr>().map_err(|_| refuse("unable to parse IP"))?;
-    let plain =
-        bits.bytes().all(|digit| digit.is_ascii_digit()) && (bits.len() == 1 || !bits.starts_with('0'));
-    let bits = bits.parse::<u8>().ok().filter(|_| plain);
-    let bits = bits.ok_or_else(|| {
-        refuse(&format!("bad bits after slash: {}", quote(text.rsplit('/').next().unwrap_or_default())))
-    })?;
-    if bits > if address.is_ipv4() { 32 } else { 128 } {
-        return Err(refuse("prefix length out of range"));
-    }
-    Ok((not_mapped(address, &quoted)?, bits))
+    let why = match address::parse_prefix(text) {
+        Ok((address, _)) if is_mapped(address) => {
+            format!("IPv4-mapped IPv6 address {} is not allowed", quote(text))
+        }
+        Ok(prefix) => return Ok(prefix),
+        Err(error) => format!("{WHY}: {error}"),
+    };
+    Err(Failure::new(format!("{WHY}: {why}")))
 }
 
 /// Clears all bits after the prefix.
@@ -244,8 +232,7 @@ fn order(args: &[Value<'_>]) -> Result<Ordering, Failure> {
 /// The value of a quantity, if it is an integer.
 fn whole(args: &[Value<'_>]) -> Result<Option<i64>, Failure> {
     let [Value::Quantity(quantity)] = args else { return Err(Failure::NO_OVERLOAD) };
-    let units = quantity.to_units();
-    Ok((Quantity::from_units(units, Format::DecimalSi).cmp(quantity) == Ordering::Equal).then_some(units))
+    Ok(quantity.as_integer())
 }
 
 fn combined<'a>(args: &[Value<'a>], combine: fn(Quantity, Quantity) -> Quantity) -> Evaluated<'a> {
@@ -266,7 +253,48 @@ fn parse_semver(args: &[Value<'_>]) -> Result<semver::Version, Failure> {
         _ => return Err(Failure::NO_OVERLOAD),
     };
     let text = if lenient { normalized(text)? } else { (**text).to_owned() };
+    check_version(&text).map_err(Failure::new)?;
     semver::Version::parse(&text).map_err(|error| Failure::new(error.to_string()))
+}
+
+/// The first fault, in the words of upstream's library.
+fn check_version(text: &str) -> Result<(), String> {
+    let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    let is_word = |part: &str| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    let foreign =
+        |what: &str, part: &str| Err(format!("Invalid character(s) found in {what} {}", quote(part)));
+    let number = |what: &str, part: &str| match part.parse::<u64>() {
+        _ if part.len() > 1 && part.starts_with('0') => {
+            Err(format!("{what} must not contain leading zeroes {}", quote(part)))
+        }
+        Ok(_) => Ok(()),
+        Err(_) if part.is_empty() => Err("strconv.ParseUint: parsing \"\": invalid syntax".to_owned()),
+        Err(_) => Err(format!("strconv.ParseUint: parsing {}: value out of range", quote(part))),
+    };
+    let [major, minor, rest] = text.splitn(3, '.').collect::<Vec<_>>()[..] else {
+        return Err(if text.is_empty() {
+            "Version string empty"
+        } else {
+            "No Major.Minor.Patch elements found"
+        }
+        .into());
+    };
+    let (rest, build) = rest.split_once('+').unwrap_or((rest, "0"));
+    let (patch, prerelease) = rest.split_once('-').unwrap_or((rest, "0"));
+    for (what, part) in [("Major number", major), ("Minor number", minor), ("Patch number", patch)] {
+        if is_number(part) { number(what, part) } else { foreign(&what.to_lowercase(), part) }?;
+    }
+    prerelease.split('.').try_for_each(|part| match part {
+        "" => Err("Prerelease is empty".to_owned()),
+        _ if is_number(part) => number("Numeric PreRelease version", part),
+        _ if is_word(part) => Ok(()),
+        _ => foreign("prerelease", part),
+    })?;
+    build.split('.').try_for_each(|part| match part {
+        "" => Err("Build meta data is empty".to_owned()),
+        _ if is_word(part) => Ok(()),
+        _ => foreign("build meta data", part),
+    })
 }
 
 fn normalized(text: &str) -> Result<String, Failure> {

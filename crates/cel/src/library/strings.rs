@@ -162,12 +162,12 @@ fn position<'a>(args: &[Value<'a>], last: bool) -> Evaluated<'a> {
             let found = if last { text.rfind(&**part) } else { text.find(&**part) };
             found.map(|at| text[..at].chars().count())
         }
+        [Value::String(_), Value::String(part), Value::Int(from)] if part.is_empty() => {
+            return Ok(Value::Int(*from));
+        }
         [Value::String(text), Value::String(part), Value::Int(from)] => {
-            let length = text.chars().count();
-            let start = usize::try_from(*from).map_err(|_| out_of_range(*from))?;
-            if start >= length {
-                let end = part.is_empty().then_some(length);
-                return Ok(Value::Int(end.map_or(-1, |end| i64::try_from(end).unwrap_or(i64::MAX))));
+            if usize::try_from(*from).map_err(|_| out_of_range(*from))? >= text.chars().count() {
+                return Ok(Value::Int(-1));
             }
             let at = offset(text, *from)?;
             if last {

@@ -52,10 +52,7 @@ fn offset_s(at: Timestamp, zone: &str) -> Result<i32, Failure> {
         text.parse::<i32>().map_err(|_| why())
     };
     let (hours, minutes) = (number(hours)?, number(minutes)?);
-    if !(0..60).contains(&minutes) {
-        return Err(Failure::new(format!("timezone offset minutes out of range [0, 59]: {zone}")));
-    }
-    let minutes = if zone.starts_with('-') { -minutes } else { minutes };
+    let minutes = if zone.starts_with('-') { minutes.saturating_neg() } else { minutes };
     hours.checked_mul(60).and_then(|hours| hours.checked_add(minutes)?.checked_mul(60)).ok_or_else(unknown)
 }
 

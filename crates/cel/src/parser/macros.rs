@@ -25,7 +25,7 @@ pub(crate) fn member_call(
     target: Expr,
     args: Vec<Expr>,
 ) -> Parse<Expr> {
-    let is_cel = matches!(&target.kind, Kind::Ident(name) if name == "cel");
+    let is_cel = parser.dialect.bindings && matches!(&target.kind, Kind::Ident(name) if name == "cel");
     let mut expander = Expander { parser, at };
     match (name, args.len()) {
         ("all" | "exists" | "exists_one" | "existsOne", 2 | 3) => expander.quantifier(name, target, args),
@@ -207,6 +207,11 @@ impl Expander<'_, '_> {
     /// Computes the key of each item once, then sorts the items by key.
     fn sort_by(&mut self, target: Expr, args: Vec<Expr>) -> Parse<Expr> {
         const INPUT: &str = "@__sortBy_input__";
+        if matches!(target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Struct(_)) {
+            let why =
+                "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
+            return Err(Issue::new(self.parser.place(target.id), why));
+        }
         let (range, list) =
             (self.make(Kind::Ident(INPUT.to_owned()))?, self.make(Kind::Ident(INPUT.to_owned()))?);
         let keys = self.map(range, args)?;

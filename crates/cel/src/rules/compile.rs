@@ -12,6 +12,8 @@ use crate::types::Type;
 #[derive(Debug, Default)]
 pub(super) struct Site {
     pub(super) rules: Vec<Compiled>,
+    /// The node has rules, but no type that expressions can see
+    pub(super) lacks_type: bool,
     pub(super) resource: bool,
     pub(super) items: Option<Box<Site>>,
     pub(super) values: Option<Box<Site>>,
@@ -54,66 +56,57 @@ impl Compiled {
 }
 
 pub(super) fn site(schema: &Schema, resource: bool) -> Option<Site> {
-    node(schema, resource, None)
+    schema.has_rules().then(|| node(schema, resource, declare(schema, resource, "selfType").as_ref()))?
 }
 
-/// `declared` is the declaration that an upper node has for this one.
-fn node(schema: &Schema, resource: bool, declared: Option<Arc<Declared>>) -> Option<Site> {
+/// As upstream, the rules of a field that expressions cannot see do not run.
+fn node(schema: &Schema, resource: bool, declared: Option<&Arc<Declared>>) -> Option<Site> {
     if !schema.has_rules() {
         return None;
     }
-    let declared = match declared {
-        None if !schema.rules().is_empty() => declare(schema, resource, "selfType"),
-        declared => declared,
-    };
-    let elements = declared.as_ref().and_then(|declared| declared.elements()).cloned();
-    let below = |schema: &Schema, declared: Option<Arc<Declared>>| node(schema, schema.embedded, declared);
+    let elements = declared.and_then(|declared| declared.elements());
+    let below = |schema: &Schema| node(schema, schema.embedded, elements).map(Box::new);
     let properties = schema.properties().filter_map(|(name, property)| {
-        let known = declared.as_ref().and_then(|declared| declared.field(&escape(name)?)).cloned();
-        Some((Box::from(name), below(property, known)?))
+        let known = match escape(name) {
+            Some(name) => declared?.field(&name)?.clone(),
+            None => declare(property, property.embedded, "selfType")?,
+        };
+        Some((Box::from(name), node(property, property.embedded, Some(&known))?))
     });
     Some(Site {
         resource,
-        rules: compile(schema, declared.as_ref()),
-        items: schema.items.as_ref().and_then(|items| below(items, elements.clone())).map(Box::new),
-        values: schema.additional_values().and_then(|values| below(values, elements.clone())).map(Box::new),
+        rules: declared.map_or_else(Vec::new, |declared| compile(schema, declared, &Environment::new())),
+        lacks_type: declared.is_none() && !schema.rules().is_empty(),
+        items: schema.items.as_deref().and_then(below),
+        values: schema.additional_values().and_then(below),
         properties: properties.collect(),
     })
 }
 
 /// Compiles the rules of one node.
-pub(super) fn compile(schema: &Schema, declared: Option<&Arc<Declared>>) -> Vec<Compiled> {
-    schema
-        .rules()
-        .iter()
-        .filter(|rule| !rule.rule.trim().is_empty())
-        .map(|rule| one(schema, rule, declared))
-        .collect()
+pub(super) fn compile(schema: &Schema, declared: &Arc<Declared>, base: &Environment) -> Vec<Compiled> {
+    let rules = schema.rules().iter().filter(|rule| !rule.rule.trim().is_empty());
+    rules.map(|rule| one(schema, rule, declared, base.clone())).collect()
 }
 
-fn one(schema: &Schema, rule: &Rule, declared: Option<&Arc<Declared>>) -> Compiled {
+fn one(schema: &Schema, rule: &Rule, declared: &Arc<Declared>, base: Environment) -> Compiled {
     let optional_old = rule.optional_old_self == Some(true);
+    let environment =
+        base.declare_data("self", declared, false).declare_data("oldSelf", declared, optional_old);
+    let program = match environment.compile(&rule.rule) {
+        Ok(program) if matches!(program.type_(), Type::Bool) => Ok(program),
+        Ok(_) => Err("cel expression must evaluate to a bool".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
     let mut compiled = Compiled {
         rule: rule.clone(),
-        program: Err("failed to convert to declType for CEL validation rules".to_owned()),
-        uses_old: false,
+        uses_old: program.as_ref().is_ok_and(|program| program.uses(1)),
+        program,
         optional_old,
         message_program: None,
         message_error: None,
         field: schema.field_path(&rule.field_path, true).map(|(field, _)| field).unwrap_or_default(),
     };
-    let Some(declared) = declared else { return compiled };
-    let environment = Environment::new().declare_data("self", declared, false).declare_data(
-        "oldSelf",
-        declared,
-        optional_old,
-    );
-    compiled.program = match environment.compile(&rule.rule) {
-        Ok(program) if matches!(program.type_(), Type::Bool) => Ok(program),
-        Ok(_) => Err("cel expression must evaluate to a bool".to_owned()),
-        Err(error) => Err(error.to_string()),
-    };
-    compiled.uses_old = compiled.program.as_ref().is_ok_and(|program| program.uses(1));
     if compiled.program.is_err() || rule.message_expression.is_empty() {
         return compiled;
     }

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use super::RuleSet;
 use super::compile::{Compiled, compile};
 use crate::declare::{Declared, declare, escape};
+use crate::program::Environment;
 
 /// Cost limit of one rule for all its values in an object.
 const RULE_COST_MAX: u64 = 10_000_000;
@@ -24,7 +25,8 @@ pub struct DefinitionRules;
 impl Rules for DefinitionRules {
     fn schema(&self, site: RuleSite<'_>) -> Vec<FieldError> {
         let mut walk = Walk { site, errors: Vec::new(), total: 0, costly: Vec::new() };
-        let root = Around { count: Some(1), declared: None, fixed: None, resource: true };
+        let root =
+            Around { count: Some(1), declared: None, fixed: None, resource: true, scope: Scope::Outside };
         walk.node(site.schema, site.path, root);
         if walk.total > DEFINITION_COST_MAX {
             walk.costly.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
@@ -69,6 +71,16 @@ struct Around {
     /// The enclosing node below which old values cannot be identified
     fixed: Option<String>,
     resource: bool,
+    scope: Scope,
+}
+
+/// Whether a node or one above it has rules.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Outside,
+    Inside,
+    /// A node from the first rule down has no type that expressions can see
+    Untyped,
 }
 
 struct Walk<'a> {
@@ -84,9 +96,17 @@ impl Walk<'_> {
         if !schema.has_rules() {
             return;
         }
+        let is_inside = around.scope != Scope::Outside || !schema.rules().is_empty();
         let declared = match around.declared.clone() {
-            None if !schema.rules().is_empty() => declare(schema, around.resource, "selfType"),
+            None if is_inside && around.scope != Scope::Untyped => {
+                declare(schema, around.resource, "selfType")
+            }
             declared => declared,
+        };
+        let scope = match (is_inside, &declared) {
+            (false, _) => Scope::Outside,
+            (true, Some(_)) => Scope::Inside,
+            (true, None) => Scope::Untyped,
         };
         let elements = declared.as_ref().and_then(|declared| declared.elements()).cloned();
         let count = around.count.zip(elements_max(schema)).map(|(count, each)| count.saturating_mul(each));
@@ -95,6 +115,7 @@ impl Walk<'_> {
             declared,
             fixed: around.fixed.clone(),
             resource: schema.embedded,
+            scope,
         };
         if let Some(values) = schema.additional_values() {
             self.node(values, &path.child("additionalProperties"), below(values, elements.clone()));
@@ -114,24 +135,25 @@ impl Walk<'_> {
         if schema.rules().is_empty() || self.site.known.iter().any(|error| error.field.starts_with(&at)) {
             return;
         }
-        let size =
-            declared.as_ref().map_or(0, |declared| u64::try_from(declared.size_bytes_min).unwrap_or(0));
-        let count = around.count.unwrap_or(REQUEST_SIZE_BYTES_MAX / (size + 1));
         let rules = path.child("x-kubernetes-validations");
-        for (index, rule) in compile(schema, declared.as_ref()).iter().enumerate() {
+        let Some(declared) = declared else {
+            let why = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to convert structural schema to CEL declarations";
+            return self.errors.push(FieldError::internal(&rules, why));
+        };
+        let size = u64::try_from(declared.size_bytes_min).unwrap_or(0);
+        let count = around.count.unwrap_or(REQUEST_SIZE_BYTES_MAX / (size + 1));
+        let environment = Environment::new().for_new_expressions(false);
+        for (index, rule) in compile(schema, &declared, &environment).iter().enumerate() {
             self.rule(rule, count, &rules.index(index), around.fixed.as_deref());
         }
     }
 
     fn rule(&mut self, compiled: &Compiled, count: u64, path: &Path<'_>, fixed: Option<&str>) {
         let at = path.child("rule");
-        let program = match &compiled.program {
-            Ok(program) => program,
-            Err(why) => {
-                return self.errors.push(FieldError::invalid(&at, as_go(&compiled.rule), why.as_str()));
-            }
-        };
-        self.cost("estimated rule cost", program.cost().max.saturating_mul(count), &at);
+        match &compiled.program {
+            Ok(program) => self.cost("estimated rule cost", program.cost().max.saturating_mul(count), &at),
+            Err(why) => self.errors.push(FieldError::invalid(&at, as_go(&compiled.rule), why.as_str())),
+        }
         let message = path.child("messageExpression");
         if let Some(why) = &compiled.message_error {
             self.errors.push(FieldError::invalid(&message, as_go(&compiled.rule), why.as_str()));

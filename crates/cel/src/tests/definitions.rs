@@ -1,12 +1,12 @@
 //! Rules of definitions. The error texts were recorded from a real server.
 
 use apimachinery::status::{FieldError, aggregate};
-use apimachinery::structural::definition;
+use apimachinery::structural::{Schema, definition};
 use serde_json::{Value as Json, json};
 
-use crate::rules::DefinitionRules;
+use crate::rules::{DefinitionRules, RuleSet};
 
-fn validate(properties: Json) -> Vec<FieldError> {
+fn with_properties(properties: Json) -> Json {
     let mut new = json!({
         "metadata": { "name": "as.shop.example" },
         "spec": {
@@ -20,7 +20,11 @@ fn validate(properties: Json) -> Vec<FieldError> {
         },
     });
     definition::complete(&mut new);
-    definition::create(&new, &DefinitionRules)
+    new
+}
+
+fn validate(properties: Json) -> Vec<FieldError> {
+    definition::create(&with_properties(properties), &DefinitionRules)
 }
 
 #[test]
@@ -88,4 +92,18 @@ fn rules_that_could_cost_too_much_are_refused() {
     let why = validate(list(None));
     let wanted = "spec.validation.openAPIV3Schema.properties[a].x-kubernetes-validations[0].rule: Forbidden: estimated rule cost exceeds budget by factor of more than 100x (try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)";
     assert_eq!(why[0].to_string(), wanted);
+}
+
+#[test]
+fn a_stored_rule_that_upstream_does_not_compile_keeps_working() {
+    let rule = "cel.bind(amount, quantity(self), amount.sign() == 1)";
+    let property =
+        json!({ "type": "string", "maxLength": 9, "x-kubernetes-validations": [{ "rule": rule }] });
+    let old = with_properties(json!({ "a": property }));
+    assert!(aggregate(&definition::create(&old, &DefinitionRules)).contains("undeclared reference to 'cel'"));
+    let new = with_properties(json!({ "a": property, "b": { "type": "string" } }));
+    assert_eq!(definition::update(&new, &old, &DefinitionRules), []);
+    let schema = Schema::parse(&property).unwrap();
+    let rules = RuleSet::new(&schema, false).unwrap();
+    assert_eq!(["1", "-1"].map(|text| rules.create(&schema, &json!(text)).errors.len()), [0, 1]);
 }

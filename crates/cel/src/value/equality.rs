@@ -41,6 +41,22 @@ pub(crate) fn equal<'a>(a: &Value<'a>, b: &Value<'a>) -> Result<bool, Failure> {
     })
 }
 
+/// Values of Kubernetes' own types, and lists and maps with a schema, can only be compared with their like and null.
+pub(crate) fn is_comparable([a, b]: &[Value<'_>; 2]) -> bool {
+    let is_strict = match a {
+        Value::List(List::Data(data)) => data.schema.is_some(),
+        Value::Map(Map::Data(data)) => data.schema.is_some(),
+        Value::Url(_)
+        | Value::Quantity(_)
+        | Value::Ip(_)
+        | Value::Cidr(..)
+        | Value::Semver(_)
+        | Value::Format(_) => true,
+        _ => false,
+    };
+    !is_strict || matches!(b, Value::Null) || a.type_name() == b.type_name()
+}
+
 fn structures<'a>(a: &Structure<'a>, b: &Structure<'a>) -> Result<bool, Failure> {
     if a.name != b.name || a.members.len() != b.members.len() {
         return Ok(false);

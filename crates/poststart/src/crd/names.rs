@@ -2,35 +2,34 @@
 //!
 //! Pure functions. Within a group, plural, singular and short names must be unique, and so must kinds and list kinds. A
 //! name belongs to the CRD in whose status it is. Reasons and texts are upstream's. Source:
-//! apiextensions-apiserver `pkg/controller/status`.
+//! apiextensions-apiserver `pkg/controller/{status,establish,apiapproval}`.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
+use apimachinery::Value;
+use apimachinery::kinds::custom::has_condition;
 use apimachinery::status::quote;
+use apimachinery::structural::definition::{Approval, has_invalid_bundle};
 use apimachinery::views::apiextensionsv1::{CustomResourceDefinition, CustomResourceDefinitionStatusMut};
 use apimachinery::views::{View, ViewMut};
-use apimachinery::{Value, meta};
-use registry::conditions::set;
+use registry::conditions::{find, set};
 
-/// The accepted names of one group and their CRDs.
+/// The accepted names of one group.
 #[derive(Default)]
 pub(super) struct UsedNames<'a> {
-    resources: HashMap<&'a str, &'a str>,
-    kinds: HashMap<&'a str, &'a str>,
+    resources: HashSet<&'a str>,
+    kinds: HashSet<&'a str>,
 }
 
 impl<'a> UsedNames<'a> {
     pub(super) fn of(crds: impl Iterator<Item = &'a Value>) -> UsedNames<'a> {
         let mut used_names = UsedNames::default();
         for crd in crds {
-            let owner = meta::of(crd).name();
             let names = CustomResourceDefinition::of(crd).status().accepted_names();
-            for name in [names.plural(), names.singular()].into_iter().chain(names.short_names()) {
-                used_names.resources.insert(name, owner);
-            }
-            for name in [names.kind(), names.list_kind()] {
-                used_names.kinds.insert(name, owner);
-            }
+            used_names
+                .resources
+                .extend([names.plural(), names.singular()].into_iter().chain(names.short_names()));
+            used_names.kinds.extend([names.kind(), names.list_kind()]);
         }
         used_names
     }
@@ -38,62 +37,73 @@ impl<'a> UsedNames<'a> {
 
 /// The new status of a CRD; `None` if it does not change.
 pub(super) fn next_status(crd: &Value, used_names: &UsedNames<'_>, now_s: i64) -> Option<Value> {
-    let crd = CustomResourceDefinition::of(crd);
-    let (wanted, old) = (crd.spec().names(), crd.status());
-    let condition = |type_: &str| old.conditions().iter().find(|condition| condition.type_() == type_);
-    let established = condition("Established");
-    if wanted.is_same(old.accepted_names()) && condition("NamesAccepted").is_some() && established.is_some() {
-        return None;
+    let view = CustomResourceDefinition::of(crd);
+    let mut new = view.status().json().clone();
+    if !view.spec().names().is_same(view.status().accepted_names()) {
+        accept_names(view, used_names, &mut new, now_s);
     }
-    let owner = crd.metadata().name();
+    let are_accepted = find(&new, "NamesAccepted").is_some_and(|condition| condition["status"] == "True");
+    if are_accepted && !has_condition(crd, "Established") {
+        let (status, reason, why) = match has_invalid_bundle(crd) {
+            true => ("False", "InvalidCABundle", "The conversion webhook CABundle is invalid"),
+            false => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
+        };
+        set(&mut new, "Established", status, reason, why, now_s);
+    }
+    if let Some(approval) = Approval::of(crd) {
+        let (status, reason) = match approval {
+            Approval::Missing => ("False", "MissingAnnotation"),
+            Approval::Invalid(_) => ("False", "InvalidAnnotation"),
+            Approval::Unapproved(_) => ("False", "UnapprovedAnnotation"),
+            Approval::Approved(_) => ("True", "ApprovedAnnotation"),
+        };
+        set(&mut new, "KubernetesAPIApprovalPolicyConformant", status, reason, &approval.message(), now_s);
+    }
+    (new != *view.status().json()).then_some(new)
+}
+
+/// Takes each name that is free, or that the CRD has in the same role.
+fn accept_names(crd: CustomResourceDefinition<'_>, used_names: &UsedNames<'_>, new: &mut Value, now_s: i64) {
+    let (wanted, own) = (crd.spec().names(), crd.status().accepted_names());
     // Only the last conflict is reported.
     let mut conflict = None;
-    let mut are_free = |names: &[&str], owners: &HashMap<&str, &str>, reason: &'static str| {
-        let used = names
-            .iter()
-            .filter(|name| !name.is_empty() && owners.get(*name).is_some_and(|other| *other != owner));
-        let errors: Vec<String> = used.map(|name| format!("{} is already in use", quote(name))).collect();
+    let mut are_free = |names: &[&str], used: &HashSet<&str>, reason: &'static str| {
+        let taken = names.iter().filter(|name| used.contains(*name));
+        let errors: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
         if !errors.is_empty() {
             conflict = Some((reason, apiconfig::aggregate(&errors)));
         }
         errors.is_empty()
     };
-    let mut new = old.json().clone();
-    let mut status = CustomResourceDefinitionStatusMut::of(&mut new);
+    let mut status = CustomResourceDefinitionStatusMut::of(new);
     let mut accepted = status.accepted_names();
     accepted.place().object();
-    if are_free(&[wanted.plural()], &used_names.resources, "PluralConflict") {
+    let UsedNames { resources, kinds } = used_names;
+    if wanted.plural() != own.plural() && are_free(&[wanted.plural()], resources, "PluralConflict") {
         accepted.plural().set(wanted.plural());
     }
-    if are_free(&[wanted.singular()], &used_names.resources, "SingularConflict") {
+    if wanted.singular() != own.singular() && are_free(&[wanted.singular()], resources, "SingularConflict") {
         accepted.singular().set(wanted.singular());
     }
-    if are_free(&Vec::from_iter(wanted.short_names()), &used_names.resources, "ShortNamesConflict") {
+    let own_short: HashSet<&str> = own.short_names().iter().collect();
+    let added: Vec<&str> = wanted.short_names().iter().filter(|name| !own_short.contains(name)).collect();
+    if are_free(&added, resources, "ShortNamesConflict") {
         accepted.short_names().set_json(wanted.short_names().json().clone());
     }
-    if are_free(&[wanted.kind()], &used_names.kinds, "KindConflict") {
+    if wanted.kind() != own.kind() && are_free(&[wanted.kind()], kinds, "KindConflict") {
         accepted.kind().set(wanted.kind());
     }
-    if are_free(&[wanted.list_kind()], &used_names.kinds, "ListKindConflict") {
+    if wanted.list_kind() != own.list_kind() && are_free(&[wanted.list_kind()], kinds, "ListKindConflict") {
         accepted.list_kind().set(wanted.list_kind());
     }
     accepted.categories().set_json(wanted.categories().json().clone());
-    match conflict {
-        None => {
-            set(&mut new, "NamesAccepted", "True", "NoConflicts", "no conflicts found", now_s);
-            if established.is_none_or(|condition| condition.status() != "True") {
-                let why = "the initial names have been accepted";
-                set(&mut new, "Established", "True", "InitialNamesAccepted", why, now_s);
-            }
-        }
-        Some((reason, why)) => {
-            set(&mut new, "NamesAccepted", "False", reason, &why, now_s);
-            if established.is_none() {
-                set(&mut new, "Established", "False", "NotAccepted", "not all names are accepted", now_s);
-            }
-        }
+    let Some((reason, why)) = conflict else {
+        return set(new, "NamesAccepted", "True", "NoConflicts", "no conflicts found", now_s);
+    };
+    set(new, "NamesAccepted", "False", reason, &why, now_s);
+    if find(new, "Established").is_none() {
+        set(new, "Established", "False", "NotAccepted", "not all names are accepted", now_s);
     }
-    (new != *old.json()).then_some(new)
 }
 
 #[cfg(test)]

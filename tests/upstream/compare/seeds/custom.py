@@ -2,23 +2,11 @@
 
 from compare.area import Area
 from compare.seeds.common import FULL_REF, LABELS, SCALE, TIME, UID, D
+from compare.seeds.schemas import definition
 from compare.values import Json
 
 area = Area()
 seed, example, cases = area.seed, area.example, area.cases
-
-
-def definition(plural: str, kind: str, schema: Json, version: Json = None, **spec: Json) -> dict[str, Json]:
-    root = D(
-        type="object",
-        properties=D(
-            spec=schema,
-            status=D(type="object", properties=D(replicas=D(type="integer", minimum=0), selector=D(type="string"))),
-        ),
-    )
-    first = D(name="v1", served=True, storage=True, schema=D(openAPIV3Schema=root), **(version or {}))
-    usual = D(group="differ.example", scope="Namespaced", names=D(plural=plural, kind=kind), versions=[first])
-    return D(metadata=D(name=f"{plural}.differ.example"), spec={**usual, **spec})
 
 
 def custom() -> None:

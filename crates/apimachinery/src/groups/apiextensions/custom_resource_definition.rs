@@ -7,10 +7,12 @@ use serde_json::json;
 
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{Column, NAME_AND_CREATED_AT, Now};
+use crate::status::quote;
 use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::structural::definition::unknown_formats;
 use crate::views::apiextensionsv1::{
-    CustomResourceConversionMut, CustomResourceDefinition, CustomResourceDefinitionAt,
-    CustomResourceDefinitionMut, CustomResourceDefinitionNamesMut, CustomResourceDefinitionStatusMut,
+    CustomResourceDefinition, CustomResourceDefinitionAt, CustomResourceDefinitionMut,
+    CustomResourceDefinitionStatusMut,
 };
 use crate::views::{View, ViewMut};
 use crate::{Value, printer, structural, time};
@@ -18,13 +20,9 @@ use crate::{Value, printer, structural, time};
 /// Holds a definition until its objects are deleted.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-pub(super) const DEFAULTS: &[Defaulter] = defaulters![
-    |mut definition: CustomResourceDefinitionMut<'_>| structural::definition::complete(
-        definition.place().object()
-    ),
-    |mut conversion: CustomResourceConversionMut<'_>| conversion.strategy().set_default("None"),
-    default_names,
-];
+pub(super) const DEFAULTS: &[Defaulter] = defaulters![|mut definition: CustomResourceDefinitionMut<'_>| {
+    structural::definition::complete(definition.place().object())
+}];
 
 pub(crate) struct CustomResourceDefinitionStrategy;
 
@@ -40,9 +38,9 @@ impl<'a> Strategy<'a> for CustomResourceDefinitionStrategy {
     const COLUMNS: &'static [Column<'static>] = NAME_AND_CREATED_AT;
 
     fn initial_status(definition: CustomResourceDefinition<'_>, status: &mut Value) {
-        CustomResourceDefinitionStatusMut::of(status)
-            .stored_versions()
-            .set_json(json!([storage_version(definition)]));
+        if let Some(version) = storage_version(definition) {
+            CustomResourceDefinitionStatusMut::of(status).stored_versions().set_json(json!([version]));
+        }
     }
 
     fn validate(_new: CustomResourceDefinitionAt<'_>, _old: Option<CustomResourceDefinition<'_>>) {}
@@ -53,13 +51,21 @@ impl<'a> Strategy<'a> for CustomResourceDefinitionStrategy {
         _old: CustomResourceDefinition<'_>,
         _context: &Context<'_>,
     ) {
-        let version = Value::from(storage_version(definition.view()));
+        let Some(version) = storage_version(definition.view()).map(Value::from) else { return };
         if !definition.view().status().stored_versions().as_slice().contains(&version) {
             definition.status().stored_versions().push(version);
         }
     }
 
     fn validate_update(_new: CustomResourceDefinitionAt<'_>, _old: CustomResourceDefinition<'_>) {}
+
+    fn create_warnings(new: CustomResourceDefinitionAt<'_>) {
+        warn_of_formats(new, &Value::Null);
+    }
+
+    fn update_warnings(new: CustomResourceDefinitionAt<'_>, old: CustomResourceDefinition<'_>) {
+        warn_of_formats(new, old.json());
+    }
 
     fn cells(definition: CustomResourceDefinition<'_>, _now: Now) -> Vec<Value> {
         printer::name_and_created_at(definition)
@@ -88,12 +94,9 @@ impl Subresource<'_, Status> for CustomResourceDefinitionStrategy {
     fn validate(_new: CustomResourceDefinitionAt<'_>, _old: CustomResourceDefinition<'_>) {}
 }
 
-/// In the spec and in `status.acceptedNames`.
-fn default_names(mut names: CustomResourceDefinitionNamesMut<'_>) {
-    let kind = names.view().kind().to_owned();
-    if !kind.is_empty() {
-        names.singular().set_default(kind.to_lowercase());
-        names.list_kind().set_default(format!("{kind}List"));
+fn warn_of_formats(new: CustomResourceDefinitionAt<'_>, old: &Value) {
+    for format in unknown_formats(new.json()).difference(&unknown_formats(old)) {
+        new.warn(format!("unrecognized format {}", quote(format)));
     }
 }
 

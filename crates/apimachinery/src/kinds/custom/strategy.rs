@@ -8,9 +8,11 @@ use serde_json::json;
 
 use super::{Custom, PrinterColumn};
 use crate::printer::{Column, NAME, Now};
+use crate::status::go_json;
 use crate::strategy::erased::{AnyStrategy, AnySubresource, Strategies};
-use crate::strategy::{FieldPaths, Part};
+use crate::strategy::{FieldPaths, Options, Part, UpdateWarnings};
 use crate::structural::object;
+use crate::structural::validate::go_float;
 use crate::views::Cursor;
 use crate::{Value, meta, time};
 
@@ -21,11 +23,22 @@ pub(super) fn strategies(custom: &Arc<Custom>) -> Strategies {
 }
 
 impl AnyStrategy for Custom {
+    fn options(&self) -> &'static Options {
+        &Options { update_warnings: UpdateWarnings::Always, ..Options::DEFAULT }
+    }
+
     fn validate<'a>(&self, new: Cursor<'a>, old: Option<&'a Value>) {
         new.report(match old {
             Some(old) => object::update(self.schema(), self.scale.as_ref(), new.json(), old),
             None => object::create(self.schema(), self.scale.as_ref(), new.json()),
         });
+    }
+
+    fn warnings<'a>(&self, new: Cursor<'a>, old: Option<&'a Value>) {
+        let old = old.into_iter().flat_map(|old| meta::of(old).finalizers());
+        object::finalizer_warnings(meta::of(new.json()).finalizers(), old)
+            .into_iter()
+            .for_each(|text| new.warn(text));
     }
 
     fn columns(&self) -> Cow<'_, [Column<'_>]> {
@@ -61,7 +74,13 @@ fn cell(column: &PrinterColumn, object: &Value, now_s: i64) -> Value {
     match (column.type_.as_str(), found) {
         (_, None) => Value::Null,
         ("string", Some(Value::String(text))) => json!(text),
-        ("string", Some(other)) => json!(other.to_string()),
+        ("string", Some(Value::Null)) => json!("<no value>"),
+        ("string", Some(Value::Number(number))) if number.is_f64() => json!(number.as_f64().map(go_float)),
+        ("string", Some(other)) => {
+            let mut sorted = other.clone();
+            sorted.sort_all_objects();
+            json!(go_json(&sorted))
+        }
         ("integer", Some(Value::Number(number))) => match (number.as_i64(), number.as_f64()) {
             (Some(number), _) => json!(number),
             // Go drops the fraction; what is too large for an integer has none.
@@ -71,6 +90,7 @@ fn cell(column: &PrinterColumn, object: &Value, now_s: i64) -> Value {
         ("number", Some(value @ Value::Number(_))) | ("boolean", Some(value @ Value::Bool(_))) => {
             value.clone()
         }
+        ("date", Some(Value::String(text))) if matches!(text.as_str(), "" | "null") => json!("<unknown>"),
         ("date", Some(Value::String(text))) => match time::parse_s(text) {
             Some(_) => json!(time::age(text, now_s)),
             None => json!("<invalid>"),

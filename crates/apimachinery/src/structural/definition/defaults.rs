@@ -55,6 +55,9 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn node(&mut self, schema: &Schema, path: &Path<'_>, place: Place<'_>) {
+        if self.budget < 0 {
+            return;
+        }
         let place = match schema.embedded {
             true => Place { resource: schema, way: None, in_metadata: false },
             false => place,
@@ -66,7 +69,7 @@ impl Walk<'_> {
                 false => self.value(schema, default, &at),
             };
             if let Some(value) = fitting {
-                let mut found = validate::validate(schema, &value, None, Some(&at));
+                let mut found = validate::default(schema, &value, &at);
                 if found.is_empty() && schema.has_rules() {
                     found = self.rules.default_value(schema, &value, &at, &mut self.budget);
                 }

@@ -206,13 +206,7 @@ fn nested(schema: &Object, skip_any: bool, path: &Path<'_>, errors: &mut Vec<Fie
         }
     }
     for (keyword, why) in FORBIDDEN {
-        let says_something = schema.get(*keyword).is_some_and(|value| match value {
-            Value::Null | Value::Bool(false) => *keyword == "additionalProperties" && !value.is_null(),
-            Value::String(text) => !text.is_empty() || *keyword == "default",
-            Value::Array(items) => !items.is_empty() || *keyword == "default",
-            _ => true,
-        });
-        if says_something {
+        if schema.get(*keyword).is_some_and(|value| *value != false || *keyword == "default") {
             errors.push(FieldError::forbidden(&path.child(keyword), *why));
         }
     }

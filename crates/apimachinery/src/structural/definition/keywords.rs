@@ -1,5 +1,8 @@
 //! Finds keywords and combinations of keywords that a definition must not have. Visits the nodes in upstream's order.
 
+use std::cell::LazyCell;
+use std::collections::HashSet;
+
 use super::{Leniency, any_schema, list, members, text};
 use crate::status::{FieldError, Path};
 use crate::structural::{Schema, Type};
@@ -70,6 +73,14 @@ impl Walk<'_> {
         if let Some(items) = schema.get("items") {
             self.below(items, &path.child("items"), around);
         }
+        for (index, items) in list(schema, "items").iter().enumerate() {
+            self.below(items, &path.child("items").index(index), around);
+        }
+        for keyword in ["definitions", "dependencies"] {
+            for (name, nested) in members(schema, keyword) {
+                self.below(nested, &path.child(keyword).key(name), around);
+            }
+        }
         if schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
             let at = path.child("x-kubernetes-preserve-unknown-fields");
             self.errors.push(FieldError::invalid(&at, false, "must be true or undefined"));
@@ -100,14 +111,14 @@ impl Walk<'_> {
             forbid("default", &format!("must not be set {reason}"));
         }
         for name in ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"] {
-            if has(name) || (name == "additionalItems" && schema.contains_key(name)) {
+            if schema.contains_key(name) {
                 forbid(name, &format!("{name} is not supported"));
             }
         }
         if type_ == "null" {
             forbid("type", "type cannot be set to null, use nullable as an alternative");
         }
-        if schema.get("items").is_some_and(Value::is_array) {
+        if !list(schema, "items").is_empty() {
             forbid("items", "items must be a schema object and not an array");
         }
         if around.in_metadata && has("x-kubernetes-embedded-resource") {
@@ -125,10 +136,7 @@ impl Walk<'_> {
         for (keyword, wanted, known) in
             [(MAP, "object", &["atomic", "granular"][..]), (LIST, "array", &["atomic", "set", "map"][..])]
         {
-            let given = text(schema, keyword);
-            if given.is_empty() {
-                continue;
-            }
+            let Some(given) = schema.get(keyword).and_then(Value::as_str) else { continue };
             if type_ != wanted {
                 let why = format!("must be {wanted} if {keyword} is specified");
                 let at = path.child("type");
@@ -136,7 +144,7 @@ impl Walk<'_> {
                     "" => FieldError::required(&at, why),
                     type_ => FieldError::invalid(&at, type_, why),
                 });
-            } else if keyword == LIST && !self.leniency.old_lists {
+            } else if keyword == LIST && !self.leniency.old_sets {
                 self.errors.extend(loose_set(schema, path));
             }
             if !known.contains(&given) {
@@ -150,9 +158,9 @@ impl Walk<'_> {
         let type_ = text(schema, LIST);
         if !keys.is_empty() && type_ != "map" {
             let (at, why) = (path.child(LIST), "must be map if x-kubernetes-list-map-keys is non-empty");
-            self.errors.push(match type_ {
-                "" => FieldError::required(&at, why),
-                type_ => FieldError::invalid(&at, type_, why),
+            self.errors.push(match schema.contains_key(LIST) {
+                false => FieldError::required(&at, why),
+                true => FieldError::invalid(&at, type_, why),
             });
         }
         if type_ == "map" {
@@ -162,14 +170,18 @@ impl Walk<'_> {
             }
             match schema.get("items") {
                 Some(Value::Object(items)) => self.keys(keys, items, path),
-                Some(Value::Array(_)) => {}
+                Some(many @ Value::Array(_)) => {
+                    let why = "must only have a single schema if x-kubernetes-list-type is map";
+                    let shown = serde_json::json!({ "Schema": null, "JSONSchemas": many });
+                    self.errors.push(FieldError::invalid(&path.child("items"), shown, why));
+                }
                 _ => {
                     let why = "must have a schema if x-kubernetes-list-type is map";
                     self.errors.push(FieldError::required(&path.child("items"), why));
                 }
             }
         }
-        if !self.leniency.old_lists {
+        if !self.leniency.old_keys {
             self.errors.extend(loose_keys(schema, path));
         }
     }
@@ -182,7 +194,8 @@ impl Walk<'_> {
             return self.errors.push(FieldError::invalid(&at.child("type"), type_, why));
         }
         let keys_path = path.child(KEYS);
-        for (index, key) in keys.iter().filter_map(Value::as_str).enumerate() {
+        let mut seen = HashSet::new();
+        for key in keys.iter().filter_map(Value::as_str) {
             let property = items.get("properties").and_then(|all| all.get(key)).and_then(Value::as_object);
             match property.map(|property| text(property, "type")) {
                 Some("array" | "object") => {
@@ -197,7 +210,7 @@ impl Walk<'_> {
                     self.errors.push(FieldError::invalid(&keys_path, Value::Array(keys.to_vec()), why));
                 }
             }
-            if keys[..index].iter().any(|other| other == key) {
+            if !seen.insert(key) {
                 let why = "must not contain duplicate entries";
                 self.errors.push(FieldError::invalid(&keys_path, Value::Array(keys.to_vec()), why));
             }
@@ -209,6 +222,7 @@ impl Walk<'_> {
         const REASONS: &[&str] =
             &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
         let rules = list(schema, "x-kubernetes-validations");
+        let parsed = LazyCell::new(|| Schema::parse(&Value::Object(schema.clone())).ok());
         let breaks = |text: &str| text.contains(['\n', '\r']);
         for (index, rule) in rules.iter().enumerate() {
             let Value::Object(rule) = rule else { continue };
@@ -241,14 +255,13 @@ impl Walk<'_> {
             {
                 self.errors.push(FieldError::not_supported(&at.child("reason"), reason, REASONS));
             }
-            self.field_path(schema, of("fieldPath"), &at.child("fieldPath"));
+            if !of("fieldPath").is_empty() {
+                self.field_path(parsed.as_ref(), of("fieldPath"), &at.child("fieldPath"));
+            }
         }
     }
 
-    fn field_path(&mut self, schema: &Object, given: &str, path: &Path<'_>) {
-        if given.is_empty() {
-            return;
-        }
+    fn field_path(&mut self, schema: Option<&Schema>, given: &str, path: &Path<'_>) {
         let mut invalid = |why: &str| self.errors.push(FieldError::invalid(path, given, why));
         if given.trim().is_empty() {
             invalid("must be non-empty if specified");
@@ -256,8 +269,7 @@ impl Walk<'_> {
         if given.contains(['\n', '\r']) {
             invalid("must not contain line breaks");
         }
-        let parsed = Schema::parse(&Value::Object(schema.clone()));
-        if parsed.is_ok_and(|schema| schema.field_path(given, true).is_err()) {
+        if schema.is_some_and(|schema| schema.field_path(given, true).is_err()) {
             invalid("must be a valid path");
         }
     }
@@ -268,7 +280,7 @@ fn loose_set(schema: &Object, path: &Path<'_>) -> Option<FieldError> {
     let items = schema.get("items").and_then(Value::as_object).filter(|_| text(schema, LIST) == "set")?;
     let given = |keyword: &str| items.get(keyword).cloned().unwrap_or_default();
     let (keyword, loose) = match text(items, "type") {
-        "array" => (LIST, !matches!(text(items, LIST), "" | "atomic")),
+        "array" => (LIST, items.get(LIST).is_some_and(|type_| type_ != "atomic")),
         "object" => (MAP, text(items, MAP) != "atomic"),
         _ => return None,
     };
@@ -312,10 +324,12 @@ fn loose_keys(schema: &Object, path: &Path<'_>) -> Vec<FieldError> {
     errors
 }
 
-/// Whether a stored schema has lists that a new one may not have.
-pub(super) fn has_loose_lists(schema: &Value) -> bool {
-    let path = Path::new("schema");
-    any_schema(schema, &|schema| loose_set(schema, &path).is_some() || !loose_keys(schema, &path).is_empty())
+pub(super) fn has_loose_sets(schema: &Value) -> bool {
+    any_schema(schema, &|schema| loose_set(schema, &Path::new("schema")).is_some())
+}
+
+pub(super) fn has_loose_keys(schema: &Value) -> bool {
+    any_schema(schema, &|schema| !loose_keys(schema, &Path::new("schema")).is_empty())
 }
 
 pub(super) fn has_unknown_types(schema: &Value) -> bool {

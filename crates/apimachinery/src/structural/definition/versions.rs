@@ -1,13 +1,14 @@
 //! Versions of a definition: schemas with their defaults, subresources, columns, selectable fields.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 
 use super::{
-    Leniency, RuleSite, Rules, SPEC, any_schema, defaults, form, keywords, list, plurals, text,
+    Leniency, RuleSite, Rules, SPEC, any_schema, defaults, form, keywords, list, plurals, schemas, text,
     validate_names,
 };
 use crate::pattern::Pattern;
-use crate::status::{FieldError, Path};
+use crate::status::{FieldError, Path, quote};
 use crate::structural::{Schema, Type};
 use crate::{Object, Value, names};
 
@@ -28,26 +29,31 @@ pub(super) fn validate(
 ) {
     let versions: Vec<&Object> = list(spec, "versions").iter().filter_map(Value::as_object).collect();
     let at = SPEC.child("versions");
-    if !leniency.old_schemaless {
-        for (index, version) in versions.iter().enumerate() {
-            if schema_of(version).is_none() {
-                let version_path = at.index(index);
-                let schema = version_path.child("schema");
-                errors.push(FieldError::required(&schema.child("openAPIV3Schema"), ""));
-            }
+    let preserves = spec.get("preserveUnknownFields") == Some(&Value::Bool(true));
+    for (index, version) in versions.iter().enumerate().filter(|(_, version)| schema_of(version).is_none()) {
+        let version_path = at.index(index);
+        let schema = version_path.child("schema");
+        let path = schema.child("openAPIV3Schema");
+        if !leniency.old_schemaless {
+            errors.push(FieldError::required(&path, ""));
+        } else if !preserves && version.get("served") == Some(&Value::Bool(true)) {
+            errors.push(FieldError::required(&path, "because otherwise all fields are pruned"));
         }
     }
-    let has_default = |schema: &Object| schema.get("default").is_some_and(|default| !default.is_null());
-    if spec.get("preserveUnknownFields") == Some(&Value::Bool(true))
-        && versions
-            .iter()
-            .filter_map(|version| version.get("schema")?.get("openAPIV3Schema"))
-            .any(|schema| any_schema(schema, &has_default))
-    {
+    let uses = |is_wanted: fn(&str) -> bool| {
+        schemas(spec).any(|schema| any_schema(schema, &|node| node.keys().any(|keyword| is_wanted(keyword))))
+    };
+    if preserves && uses(|keyword| keyword == "default") {
         let why = "must be false in order to use defaults in the schema";
         errors.push(FieldError::invalid(&SPEC.child("preserveUnknownFields"), true, why));
     }
-    if has_too_large_patterns(&versions) {
+    let is_loose = |schema: &Value| !schema.is_null() && !form::is_structural(schema);
+    let may_be_loose = preserves
+        && leniency.old.is_some_and(|old| schemas(super::spec_of(old)).any(is_loose))
+        && !uses(|keyword| {
+            keyword == "default" || keyword.starts_with("x-kubernetes-") && keyword != "x-kubernetes-map-type"
+        });
+    if has_too_large_patterns(spec) {
         let why = "the patterns of all schemas together are too large";
         return errors.push(FieldError::forbidden(&at, why));
     }
@@ -61,9 +67,18 @@ pub(super) fn validate(
             validator.selectable(version, path)
         }),
     ];
-    let mut validator = Validator { spec, leniency, rules, errors };
     let shared =
         |keyword: &str| versions.iter().all(|version| version.get(keyword) == versions[0].get(keyword));
+    let (common, own): (Vec<_>, Vec<_>) = PARTS.iter().copied().partition(|(keyword, ..)| shared(keyword));
+    let mut validator = Validator {
+        leniency,
+        rules,
+        errors,
+        may_be_loose,
+        shares_schema: shared("schema"),
+        shares_selectable: shared("selectableFields"),
+        any_has_status: versions.iter().any(|version| has_status(version)),
+    };
     for (index, version) in versions.iter().enumerate() {
         let path = at.index(index);
         let name = text(version, "name");
@@ -72,12 +87,12 @@ pub(super) fn validate(
             validator.errors.push(FieldError::invalid(&path.child("name"), name, reasons.join(",")));
         }
         validator.deprecation(version, &path.child("deprecationWarning"));
-        for (keyword, _, part) in PARTS.iter().filter(|(keyword, ..)| !shared(keyword)) {
+        for (keyword, _, part) in &own {
             part(&mut validator, version, &path.child(keyword));
         }
     }
     validator.set(&versions, &at);
-    if let Some(first) = versions.first() {
+    if let Some(first) = versions.first().filter(|first| !text(first, "name").is_empty()) {
         let reasons = names::dns1035_label(text(first, "name"));
         if !reasons.is_empty() {
             let path = SPEC.child("version");
@@ -92,20 +107,19 @@ pub(super) fn validate(
     }
     validate_names(plurals(spec), &at, validator.errors);
     if let Some(first) = versions.first() {
-        for (_, name, part) in PARTS.iter().filter(|(keyword, ..)| shared(keyword)) {
+        for (_, name, part) in common {
             part(&mut validator, first, &SPEC.child(name));
         }
     }
 }
 
-fn has_too_large_patterns(versions: &[&Object]) -> bool {
+fn has_too_large_patterns(spec: &Object) -> bool {
     let total = Cell::new(0_u64);
     let is_too_large = |schema: &Object| {
         total.set(total.get().saturating_add(Pattern::size(text(schema, "pattern"))));
         total.get() > PATTERNS_SIZE_MAX
     };
-    let schemas = versions.iter().filter_map(|version| version.get("schema")?.get("openAPIV3Schema"));
-    schemas.into_iter().any(|schema| any_schema(schema, &is_too_large))
+    schemas(spec).any(|schema| any_schema(schema, &is_too_large))
 }
 
 fn schema_of(version: &Object) -> Option<&Object> {
@@ -113,10 +127,14 @@ fn schema_of(version: &Object) -> Option<&Object> {
 }
 
 struct Validator<'a> {
-    spec: &'a Object,
     leniency: Leniency<'a>,
     rules: &'a dyn Rules,
     errors: &'a mut Vec<FieldError>,
+    /// The schemas need not be structural
+    may_be_loose: bool,
+    shares_schema: bool,
+    shares_selectable: bool,
+    any_has_status: bool,
 }
 
 impl Validator<'_> {
@@ -148,9 +166,9 @@ impl Validator<'_> {
         if warning.is_empty() {
             invalid("must not be an empty string".to_owned());
         }
-        if let Some((at, _)) =
-            warning.char_indices().find(|(_, c)| c.is_control() || (*c != ' ' && c.is_whitespace()))
-        {
+        // Go quotes exactly the characters that are not printable.
+        let is_printable = |c: char| matches!(c, '"' | '\\') || !quote(&c.to_string()).contains('\\');
+        if let Some((at, _)) = warning.char_indices().find(|(_, c)| !is_printable(*c)) {
             let why = format!(
                 "must only contain printable UTF-8 characters; non-printable character found at index {at}"
             );
@@ -162,7 +180,7 @@ impl Validator<'_> {
         let Some(raw) = schema_of(version) else { return };
         let path = path.child("openAPIV3Schema");
         let before = self.errors.len();
-        if has_status(version) {
+        if has_status(version) || self.shares_schema && self.any_has_status {
             self.root(raw, &path);
         }
         if raw.get("nullable") == Some(&Value::Bool(true)) {
@@ -171,37 +189,34 @@ impl Validator<'_> {
         }
         let whole = Value::Object(raw.clone());
         let parsed = Schema::parse(&whole);
-        let preserves = self.spec.get("preserveUnknownFields") == Some(&Value::Bool(true));
-        let was_loose = self.leniency.old.is_some_and(|old| {
-            let versions = old["spec"]["versions"].as_array();
-            versions
-                .into_iter()
-                .flatten()
-                .any(|version| !form::is_structural(&version["schema"]["openAPIV3Schema"]))
-        });
         let mut fit_for_rules = false;
         if let Ok(schema) = &parsed
-            && !(preserves && was_loose)
+            && !self.may_be_loose
         {
             let so_far = self.errors.len();
             form::validate(raw, &path, self.errors);
             if self.errors.len() == so_far {
-                defaults::validate(schema, &path, self.leniency.pruned_defaults, self.rules, self.errors);
+                defaults::validate(schema, &path, !self.leniency.old_defaults, self.rules, self.errors);
                 fit_for_rules = self.errors.len() == so_far;
             }
         }
+        let before_keywords = self.errors.len();
         keywords::validate(raw, &path, self.leniency, self.errors);
         match parsed {
             Ok(schema) if fit_for_rules && schema.has_rules() => {
                 let unchanged =
                     self.leniency.old.is_some_and(|old| had_schema(old, text(version, "name"), &whole));
-                let site =
-                    RuleSite { schema: &schema, path: &path, known: &self.errors[before..], unchanged };
+                let site = RuleSite {
+                    schema: &schema,
+                    path: &path,
+                    known: &self.errors[before_keywords..],
+                    unchanged,
+                };
                 let found = self.rules.schema(site);
                 self.errors.extend(found);
             }
             Ok(_) => {}
-            Err(error) if self.errors.len() == before => {
+            Err(error) if self.errors.len() == before && !self.may_be_loose => {
                 self.errors.push(FieldError::invalid(&path, "", error.to_string()));
             }
             Err(_) => {}
@@ -235,12 +250,14 @@ impl Validator<'_> {
             ("x-kubernetes-validations", "XValidations"),
         ];
         let type_ = text(schema, "type");
-        if !type_.is_empty() && type_ != "object" {
+        // Upstream reports only the first keyword, in the order of its struct.
+        let has_earlier = ["id", "$schema", "$ref"].iter().any(|keyword| schema.contains_key(*keyword));
+        if !type_.is_empty() && type_ != "object" && !has_earlier {
             let why = "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
             return self.errors.push(FieldError::invalid(&path.child("type"), type_, why));
         }
         let is_allowed = |keyword: &str| ALLOWED.iter().any(|(allowed, _)| *allowed == keyword);
-        if schema.iter().any(|(keyword, value)| !is_allowed(keyword) && !crate::json::is_zero(value)) {
+        if !schema.keys().all(|keyword| is_allowed(keyword)) {
             let names: Vec<&str> = ALLOWED.iter().map(|(_, name)| *name).collect();
             let why = format!(
                 "only [{}] fields are allowed at the root of the schema if the status subresource is enabled",
@@ -310,9 +327,26 @@ impl Validator<'_> {
 
     fn selectable(&mut self, version: &Object, path: &Path<'_>) {
         let fields = list(version, "selectableFields");
-        let schema = schema_of(version).and_then(|schema| Schema::parse(&Value::Object(schema.clone())).ok());
-        let (false, Some(schema)) = (fields.is_empty(), schema) else { return };
-        let mut seen: Vec<String> = Vec::new();
+        if fields.is_empty() {
+            return;
+        }
+        // Upstream looks for the schema only where the fields are: with the version, or with what all versions share.
+        let Some(schema) = schema_of(version).filter(|_| self.shares_schema == self.shares_selectable) else {
+            let why = match self.shares_selectable {
+                true => "may only be set when validations.schema is included",
+                false => "may only be set when `version.schema.openAPIV3Schema` is not included",
+            };
+            return self.errors.push(FieldError::invalid(path, "", why));
+        };
+        let schema = match Schema::parse(&Value::Object(schema.clone())) {
+            Ok(schema) => schema,
+            Err(error) => {
+                let field = path.to_string().replace("selectableFields", "schema.openAPIV3Schema");
+                self.errors.push(FieldError::invalid(&Path::new(&field), "", error.to_string()));
+                Schema::default()
+            }
+        };
+        let mut seen = HashSet::new();
         for (index, field) in fields.iter().enumerate() {
             let given = field["jsonPath"].as_str().unwrap_or_default();
             let field_path = path.index(index);
@@ -335,20 +369,11 @@ impl Validator<'_> {
                 let why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.";
                 self.errors.push(FieldError::invalid(&at, given, why));
             }
-            if seen.contains(&name) {
+            if !seen.insert(name) {
                 self.errors.push(FieldError::duplicate(&at, given));
-            } else {
-                seen.push(name);
             }
         }
-        let same = |old: &Value| {
-            let versions = old["spec"]["versions"].as_array();
-            versions
-                .into_iter()
-                .flatten()
-                .any(|old| old["selectableFields"].as_array().is_some_and(|old| old == fields))
-        };
-        if seen.len() > SELECTABLE_MAX && !self.leniency.old.is_some_and(same) {
+        if seen.len() > SELECTABLE_MAX {
             self.errors.push(FieldError::too_many(path, seen.len(), SELECTABLE_MAX));
         }
     }

@@ -1,8 +1,11 @@
 //! Limits of numbers. Integers are compared as integers.
 
+use std::cmp::Ordering;
+
 use serde_json::Number;
 
 use super::Name;
+use crate::Value;
 use crate::structural::{Checks, Type};
 
 /// The limits of a number in a schema.
@@ -15,6 +18,8 @@ pub(super) struct Range<'a> {
 pub(super) enum Problem {
     /// Follows `spec.size in body `
     Field(String),
+    /// `multipleOf` is not positive
+    Factor(Value, String),
     /// Stands alone
     Loose(String),
 }
@@ -36,30 +41,27 @@ impl Range<'_> {
         let mut problems = Vec::new();
         problems.extend(self.out_of_type(value, "Checked", name));
         let Checks { multiple_of, minimum, maximum, .. } = self.checks;
-        if let Some(factor) = multiple_of {
-            problems.extend(self.out_of_type(Num::Float(*factor), "MultipleOf", name));
-            problems.extend(multiple(value, *factor));
-        }
-        if let Some(least) = minimum {
-            problems.extend(self.out_of_type(Num::Float(*least), "Minimum boundary", name));
-            let exclusive = self.checks.exclusive_minimum;
-            let (low, text) = compare(value, *least);
-            if low == Some(std::cmp::Ordering::Less) || exclusive && low == Some(std::cmp::Ordering::Equal) {
-                let words = if exclusive { "greater than" } else { "greater than or equal to" };
-                problems.push(Problem::Field(format!("should be {words} {text}")));
+        // A limit that does not fit the type is an error itself, and is compared as a float.
+        let mut compared = |limit: f64, what: &str| match self.out_of_type(Num::Float(limit), what, name) {
+            Some(problem) => {
+                problems.push(problem);
+                Num::Float(number.as_f64().unwrap_or_default())
             }
-        }
-        if let Some(most) = maximum {
-            problems.extend(self.out_of_type(Num::Float(*most), "Maximum boundary", name));
-            let exclusive = self.checks.exclusive_maximum;
-            let (high, text) = compare(value, *most);
-            if high == Some(std::cmp::Ordering::Greater)
-                || exclusive && high == Some(std::cmp::Ordering::Equal)
-            {
-                let words = if exclusive { "less than" } else { "less than or equal to" };
-                problems.push(Problem::Field(format!("should be {words} {text}")));
-            }
-        }
+            None => value,
+        };
+        let of_factor = multiple_of.and_then(|factor| multiple(compared(factor, "MultipleOf"), factor, name));
+        let limits = [
+            (minimum, self.checks.exclusive_minimum, "Minimum boundary", Ordering::Less, "greater than"),
+            (maximum, self.checks.exclusive_maximum, "Maximum boundary", Ordering::Greater, "less than"),
+        ];
+        let of_limits = limits.map(|(limit, exclusive, what, beyond, words)| {
+            let limit = (*limit)?;
+            let (order, text) = compare(compared(limit, what), limit);
+            let or_equal = if exclusive { "" } else { " or equal to" };
+            (order == Some(beyond) || exclusive && order == Some(Ordering::Equal))
+                .then(|| Problem::Field(format!("should be {words}{or_equal} {text}")))
+        });
+        problems.extend(of_factor.into_iter().chain(of_limits.into_iter().flatten()));
         problems
     }
 
@@ -71,13 +73,13 @@ impl Range<'_> {
             (Type::Integer, "int32", Num::Float(value)) => {
                 value.fract() == 0.0 && (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&value)
             }
-            (Type::Integer, _, Num::Float(value)) => value.fract() == 0.0 && value.abs() < 9.3e18,
+            (Type::Integer, _, Num::Float(value)) => value.fract() == 0.0 && value.abs() < i64::MAX as f64,
             (Type::Number, "float", Num::Float(value)) => value.abs() <= f64::from(f32::MAX),
             _ => true,
         };
         let format = match self.format {
-            "" => "(default format)".to_owned(),
-            format => format!("with format {format}"),
+            "int32" | "int64" | "float" => format!("with format {}", self.format),
+            _ => "(default format)".to_owned(),
         };
         (!fits).then(|| {
             Problem::Loose(format!("{what} value must be of type {} {format} in {name}", type_.name()))
@@ -85,34 +87,37 @@ impl Range<'_> {
     }
 }
 
-fn compare(value: Num, bound: f64) -> (Option<std::cmp::Ordering>, String) {
+fn compare(value: Num, bound: f64) -> (Option<Ordering>, String) {
     match value {
         Num::Int(value) => (value.partial_cmp(&whole_part(bound)), whole_part(bound).to_string()),
         Num::Float(value) => (value.partial_cmp(&bound), go_float(bound)),
     }
 }
 
-fn multiple(value: Num, factor: f64) -> Option<Problem> {
-    let (is_multiple, text) = match value {
-        Num::Int(value) => {
-            let factor = whole_part(factor);
-            (factor > 0 && value % factor == 0, factor.to_string())
-        }
+/// For an integer the factor loses its fraction, so no integer is a multiple of 0.5.
+fn multiple(value: Num, factor: f64, name: &Name<'_>) -> Option<Problem> {
+    let (factor, is_multiple) = match value {
+        Num::Int(value) => (factor.trunc(), value.checked_rem(whole_part(factor)) == Some(0)),
         Num::Float(value) => {
-            let times = if factor < 1.0 { 1.0 / factor * value } else { value / factor };
-            (factor > 0.0 && is_whole(times), go_float(factor))
+            (factor, is_whole(if factor < 1.0 { 1.0 / factor * value } else { value / factor }))
         }
     };
+    let (_, text) = compare(value, factor);
+    if factor <= 0.0 {
+        let shown = if factor.fract() == 0.0 { whole_part(factor).into() } else { factor.into() };
+        return Some(Problem::Factor(
+            shown,
+            format!("factor MultipleOf declared for {name} must be positive: {text}"),
+        ));
+    }
     (!is_multiple).then(|| Problem::Field(format!("should be a multiple of {text}")))
 }
 
-/// Whether a float is an integer, apart from a rounding error of the last bit.
+/// Whether a float is an integer. A positive one may be above it by a rounding error.
 pub(super) fn is_whole(value: f64) -> bool {
     const SAFE: f64 = 9_007_199_254_740_991.0;
-    value.is_finite()
-        && value.abs() <= SAFE
-        && (value.fract() == 0.0
-            || (value - value.trunc()).abs() / (value.abs() + value.trunc().abs()) < 1e-9)
+    value.abs() <= SAFE
+        && (value.fract() == 0.0 || value > 1.0 && value.fract() / (value + value.trunc()) < 1e-9)
 }
 
 /// A float as Go's `%v` writes it: an exponent from 1e+06 on and below 1e-4.
