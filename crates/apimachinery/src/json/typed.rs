@@ -41,7 +41,8 @@ pub fn prune_changed(
     known: &Value,
 ) -> Result<Vec<String>, TypeError> {
     let type_ = schema.type_(type_name).ok_or_else(|| TypeError::NoSuchType(type_name.to_owned()))?;
-    let mut walk = Walk { schema, unknown: Vec::new(), zeros: 0 };
+    // Schedulers of earlier releases write the times of their Decisions without a fraction.
+    let mut walk = Walk { needs_six_digits: !type_name.starts_with("binnacle."), ..Walk::new(schema) };
     walk.object(type_, value, Some(known))?;
     Ok(walk.unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
 }
@@ -52,9 +53,15 @@ struct Walk<'a> {
     unknown: Vec<String>,
     /// Values that the client did not send
     zeros: usize,
+    /// In the fraction of a MicroTime
+    needs_six_digits: bool,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(schema: &'a Schema) -> Walk<'a> {
+        Walk { schema, unknown: Vec::new(), zeros: 0, needs_six_digits: true }
+    }
+
     fn object(&mut self, type_: &Type, value: &mut Value, known: Option<&Value>) -> Result<(), TypeError> {
         let Value::Object(members) = value else {
             return Err(mismatch(value, &Kind::Ref(type_.name)));
@@ -123,7 +130,9 @@ impl Walk<'_> {
             Kind::IntOrString => self.value(&Kind::Int32, value),
             Kind::Bytes if value.is_string() => base64(value),
             Kind::Quantity => canonical_quantity(value),
-            Kind::Time | Kind::MicroTime if value.is_string() => canonical_time(kind, value),
+            Kind::Time | Kind::MicroTime if value.is_string() => {
+                canonical_time(kind, value, self.needs_six_digits)
+            }
             Kind::Raw | Kind::Json | Kind::FieldsV1 => Ok(()),
             Kind::SchemaOrBool if value.is_boolean() => Ok(()),
             Kind::SchemaOrArray if value.is_array() => {
@@ -208,12 +217,12 @@ impl Walk<'_> {
 
 /// What Go writes for an item of this kind that was never set; `None` where that is null.
 pub(crate) fn zero(schema: &Schema, kind: &Kind) -> Option<Value> {
-    Walk { schema, unknown: Vec::new(), zeros: 0 }.zero(kind)
+    Walk::new(schema).zero(kind)
 }
 
 /// What Go writes for a field that was never set.
 pub(crate) fn absent(schema: &Schema, field: &Field) -> Value {
-    Walk { schema, unknown: Vec::new(), zeros: 0 }.absent(field)
+    Walk::new(schema).absent(field)
 }
 
 /// Whether Go leaves this value out of the JSON of a field that is no pointer.
@@ -340,7 +349,7 @@ fn canonical_quantity(value: &mut Value) -> Result<(), TypeError> {
     Ok(())
 }
 
-fn canonical_time(kind: &Kind, value: &mut Value) -> Result<(), TypeError> {
+fn canonical_time(kind: &Kind, value: &mut Value, needs_six_digits: bool) -> Result<(), TypeError> {
     let text = value.as_str().unwrap_or_default();
     let canonical = match kind {
         Kind::MicroTime => time::parse_us(text).map(time::format_us),
@@ -357,7 +366,7 @@ fn canonical_time(kind: &Kind, value: &mut Value) -> Result<(), TypeError> {
         ))
     };
     let canonical = canonical.ok_or_else(|| refuse(text, "2006"))?;
-    if matches!(kind, Kind::MicroTime) {
+    if needs_six_digits && matches!(kind, Kind::MicroTime) {
         let fraction = text.get("2006-01-02T15:04:05".len()..).unwrap_or_default();
         match fraction.bytes().skip(1).take_while(u8::is_ascii_digit).count() {
             ..6 => return Err(refuse(fraction, ".000000")),

@@ -51,6 +51,7 @@ fn invalid(kind: &str) -> Option<Value> {
         "ResourceClaim" => json!({"spec": {"devices": {"requests": [{}]}}}),
         "ResourceClaimTemplate" => json!({"spec": {"spec": {"devices": {"requests": [{}]}}}}),
         "ResourceQuota" => json!({"spec": {"hard": {"x": "1"}}}),
+        "ServiceCIDR" => json!({"spec": {"cidrs": ["x"]}}),
         _ => return None,
     })
 }
