@@ -85,7 +85,7 @@ impl Environment {
         Environment { dialect: Dialect { patches: true, ..self.dialect }, ..self }
     }
 
-    /// For the validation of new expressions: refuses what kube-apiserver does not compile. `bindings` keeps `cel.bind`.
+    /// For new expressions: refuses what kube-apiserver does not compile. `bindings` keeps `cel.bind`.
     pub(crate) fn for_new_expressions(self, bindings: bool) -> Environment {
         Environment { dialect: Dialect { bindings, sign_as_member: false, ..self.dialect }, ..self }
     }
