@@ -1,4 +1,4 @@
-//! Ranges of IP addresses, such as `10.0.0.0/24`, for those who hand out addresses.
+//! Ranges of IP addresses, such as `10.0.0.0/24`, for the allocators of cluster IPs and pod CIDRs.
 //!
 //! Not here: which notations the API accepts in a field (checks/ip.rs).
 

@@ -29,7 +29,7 @@ const TRIGGER_AGE_S_MAX: i64 = 30;
 
 #[derive(Default)]
 pub(crate) struct EndpointsController {
-    /// Endpoints whose Service was deleted. They follow it, whoever has written them.
+    /// Endpoints whose Service was deleted. The controller deletes them too, also if a user wrote them.
     abandoned: BTreeSet<Key>,
 }
 

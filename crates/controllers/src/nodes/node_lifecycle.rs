@@ -275,7 +275,7 @@ fn eviction_in_s(cache: &Cache, node: Node<'_>, now: Now) -> Option<i64> {
     Some(free_in_s + i64::try_from(before).unwrap_or(0) * pause_s)
 }
 
-/// The node's taints with those that its conditions ask for. Sets a timer if its eviction has to wait.
+/// The node's taints, adjusted to its conditions. Sets a timer if its eviction has to wait.
 fn taints(plan: &mut Plan, context: &Context<'_>, node: Node<'_>, may_evict: bool) -> Vec<Value> {
     let (cache, now) = (context.cache, context.now);
     let mut wanted: Vec<(&str, &str)> = CONDITION_TAINTS

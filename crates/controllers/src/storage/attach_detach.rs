@@ -312,7 +312,7 @@ fn progress(attachment: VolumeAttachment<'_>, need: &Need<'_>) -> Vec<Action> {
     need.pods.iter().filter_map(event).collect()
 }
 
-/// Tells the pods who has their volume, without the names of pods in other namespaces.
+/// Events for pods whose volume is attached to another node. They name no pods of other namespaces.
 fn multi_attach_errors(cache: &Cache, need: &Need<'_>, other: VolumeAttachment<'_>) -> Vec<Action> {
     let users = needed(cache, other.spec().node_name())
         .remove(other.meta().name())

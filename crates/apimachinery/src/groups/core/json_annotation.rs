@@ -4,7 +4,7 @@ use crate::schema::{Kind, Schema};
 use crate::views::View;
 use crate::{Object, Value, json};
 
-/// The document in `text`, or why Go cannot read it as its type `go_type`, whose values are those that `fits`.
+/// Parses `text`. The error is Go's for the type `go_type`; `fits` says whether a value has that type.
 pub(super) fn document(text: &str, go_type: &str, fits: fn(&Value) -> bool) -> Result<Value, String> {
     let (document, _) = json::decode(text.as_bytes()).map_err(|error| error.to_string())?;
     check_type(&document, go_type, fits).map(|()| document)

@@ -19,7 +19,7 @@ use crate::{Value, names, printer};
 
 pub use families::complete_families;
 
-/// The label of an IPAddress that names who has made it, and its value for the addresses of Services.
+/// The label of an IPAddress that names its allocator, and its value for the addresses of Services.
 pub const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 pub const ALLOCATOR: &str = "ipallocator.k8s.io";
 pub(crate) const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];

@@ -87,7 +87,7 @@ impl<'a> Tally<'a> {
 
     /// Writes the counts into `status`, and returns the pods whose finalizer may be removed once it is stored.
     ///
-    /// A job that ends or is deleted lets all pods go. If it has failed, those that still run count as failed.
+    /// When a Job ends or is deleted, its pods lose their finalizers. If it has failed, running pods count as failed.
     pub(super) fn write(
         &self,
         job: Job<'a>,
