@@ -26,6 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
 use crate::kubelet::Kubelets;
+use crate::links::Rewriter;
 use crate::throttle::Throttled;
 use crate::websocket::{Session, upgrade_of};
 
@@ -57,6 +58,7 @@ pub struct Proxies {
     /// For pods and other ports of nodes. As upstream, any certificate of theirs is accepted. Only this setting is
     /// used.
     pub(crate) pods: Endpoint,
+    pub(crate) rewriter: Rewriter,
     /// Limits upgraded connections.
     upgrade_slots: Arc<Semaphore>,
     sessions: Tasks,
@@ -70,6 +72,7 @@ impl Proxies {
             kubelets: Kubelets::new(config)?,
             pods: Endpoint::new(Options { url, trust: Trust::Anyone, ..Options::default() })?
                 .through(config.egress.cluster.as_ref()),
+            rewriter: Rewriter::default(),
             bytes_per_s_max: config.serving.upgraded_bytes_per_s_max,
             upgrade_slots: Arc::new(Semaphore::new(UPGRADED_MAX)),
             sessions: Tasks::new("proxies"),

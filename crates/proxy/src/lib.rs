@@ -4,6 +4,7 @@
 
 mod forward;
 mod kubelet;
+mod links;
 mod location;
 pub mod pods;
 mod spdy;

@@ -14,7 +14,7 @@ use apimachinery::{Value, kinds, meta};
 use apirequest::info::{query_pairs, query_value};
 use apirequest::{Body, response};
 use auth::authz::Authorized;
-use http::header::{CONTENT_TYPE, HeaderValue, LOCATION};
+use http::header::{CONTENT_TYPE, HOST, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use outbound::Endpoint;
@@ -24,6 +24,7 @@ use storage::{Cacher, group_resource, item, services};
 
 use crate::forward::redirect_to_root;
 use crate::kubelet::{self, KubeletError};
+use crate::links::Route;
 use crate::location::{self, Target};
 use crate::websocket::{Session, Streams};
 use crate::{ForwardError, ForwardedRequest, Proxies};
@@ -204,12 +205,16 @@ impl Connect<'_> {
         if let Ok(uri) = HeaderValue::try_from(format!("{prefix}{path}")) {
             forwarded.headers().insert("x-forwarded-uri", uri);
         }
-        let mut response = forwarded.send(self.proxies, endpoint).await?;
-        let moved = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-        if let Some(moved) = moved.and_then(|location| relocated(location, &endpoint.origin(), prefix)) {
-            response.headers_mut().insert(LOCATION, moved);
-        }
-        Ok(response)
+        let response = forwarded.send(self.proxies, endpoint).await?;
+        let parts = self.request.parts();
+        let in_header = || parts.headers.get(HOST)?.to_str().ok();
+        let client_host = parts.uri.authority().map(|authority| authority.as_str()).or_else(in_header);
+        let route = Route {
+            prefix: prefix.to_owned(),
+            server_host: endpoint.origin().rsplit('/').next().unwrap_or_default().to_owned(),
+            client_host: client_host.unwrap_or_default().to_owned(),
+        };
+        self.proxies.rewriter.rewrite(route, response).await
     }
 
     fn pod_location(&self) -> Result<String, Status> {
@@ -317,13 +322,6 @@ fn split_path(path: &str, namespaced: bool) -> Option<(&str, &str)> {
     Some(path.split_at(path.len() - trimmed.len() + at))
 }
 
-/// Converts the other server's `location` to a path for the client; `None` if it is on a third server.
-fn relocated(location: &str, origin: &str, prefix: &str) -> Option<HeaderValue> {
-    let path = location.strip_prefix(origin).unwrap_or(location);
-    let is_ours = path.starts_with('/') && !path.starts_with("//") && !path.starts_with(prefix);
-    is_ours.then(|| HeaderValue::try_from(format!("{prefix}{path}")).ok()).flatten()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -348,19 +346,11 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_redirects_are_translated() {
+    fn a_path_is_split_after_the_subresource() {
         let path = "/api/v1/namespaces/d/pods/p:80/proxy/a%20b/";
         let prefix = "/api/v1/namespaces/d/pods/p:80/proxy";
         assert_eq!(split_path(path, true), Some((prefix, "/a%20b/")));
         assert_eq!(split_path("/api/v1/nodes/n/proxy/", false), Some(("/api/v1/nodes/n/proxy", "/")));
         assert_eq!(split_path(prefix, true), None);
-        let moved = |location: &str| {
-            relocated(location, "http://10.0.0.1:80", prefix).map(|value| value.to_str().unwrap().to_owned())
-        };
-        assert_eq!(moved("/login"), Some(format!("{prefix}/login")));
-        assert_eq!(moved("http://10.0.0.1:80/login"), Some(format!("{prefix}/login")));
-        for kept in ["login", "http://elsewhere/", "//elsewhere/", &format!("{prefix}/x")] {
-            assert_eq!(moved(kept), None, "{kept}");
-        }
     }
 }

@@ -25,6 +25,11 @@ async fn kubelet(mut request: Request<Incoming>) -> Response<apiserver::Body> {
     if asked.contains("/broken?") {
         return text(400, "container is waiting to start");
     }
+    if asked == "/logs/" {
+        let mut answer = text(200, "<a href=\"/logs/a\">a</a>");
+        answer.headers_mut().insert("content-type", "text/html".parse().unwrap());
+        return answer;
+    }
     if asked.contains("command=moved") {
         let mut answer = text(302, "");
         answer.headers_mut().insert(LOCATION, "https://elsewhere.example/".parse().unwrap());
@@ -92,6 +97,8 @@ async fn a_kubelet_is_asked_for_logs_and_sessions() {
     assert_eq!(waiting.error(), (400, "container is waiting to start".to_owned()));
     let summary = server.get("/api/v1/nodes/n/proxy/stats/summary?only=cpu").await;
     assert_eq!(said(&summary.bytes), "/stats/summary?only=cpu true\n");
+    let page = server.get("/api/v1/nodes/n/proxy/logs/").await;
+    assert_eq!(said(&page.bytes), "<a href=\"/api/v1/nodes/n/proxy/logs/a\">a</a>");
     let plain = server.post(&format!("{PODS}/on-n/exec?container=main&command=ls"), &json!({})).await;
     assert_eq!(plain.error(), (400, "Upgrade request required".to_owned()));
 
