@@ -237,11 +237,14 @@ impl Subject<'_> {
         let mut operation = json!({
             "tags": [format!("{}_{}", camel(&self.resource.group), self.resource.version)],
             "operationId": self.operation_id(action, if self.resource.namespaced { "Namespaced" } else { "" }, ""),
-            "parameters": parameters.iter().map(|(name, kind)| query(name, kind)).collect::<Vec<_>>(),
             "responses": responses,
             "x-kubernetes-action": action,
             "x-kubernetes-group-version-kind": {"group": self.group, "version": self.version, "kind": self.kind},
         });
+        // Go's clients do not write an empty list again, so a document with one does not survive a round trip.
+        if !parameters.is_empty() {
+            operation["parameters"] = parameters.iter().map(|(name, kind)| query(name, kind)).collect();
+        }
         match action {
             "post" | "put" => {
                 let body = &self.schema;
