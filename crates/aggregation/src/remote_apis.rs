@@ -89,7 +89,7 @@ impl RemoteApis {
                     item["versions"].as_array_mut().into_iter().for_each(|known| known.push(entry.clone()))
                 }
                 None => items.push(json!({
-                    "metadata": {"name": version.group, "creationTimestamp": null}, "versions": [entry],
+                    "metadata": {"name": version.group}, "versions": [entry],
                 })),
             }
         }

@@ -13,11 +13,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use apimachinery::cidr::{ServiceRanges, ServiceRangesError};
+use apimachinery::version::Release;
 pub use audit::{AuditConfig, AuditRotation, AuditWebhookConfig};
 pub use overrides::StoreOverride;
 pub use serving::{NamedKeyPair, ServingConfig};
 
-use crate::{ConfigError, Egress, FeatureGates, RuntimeConfig};
+use crate::{ConfigError, Egress, FeatureGates, ForwardCompatibility, Releases, RuntimeConfig};
 
 /// With `Config::default()`, only in-process callers are authenticated.
 #[derive(Debug, Clone)]
@@ -331,6 +332,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The default configuration of a server with `--emulated-version`.
+    pub fn emulating(release: Release) -> Config {
+        let runtime_config = RuntimeConfig::default().emulating(release, ForwardCompatibility::default());
+        Config {
+            // Only a setting can be refused, and there is none.
+            runtime_config: runtime_config.unwrap_or_default(),
+            feature_gates: FeatureGates::of(Releases::emulating(release), &BTreeMap::new(), &mut Vec::new()),
+            ..Config::default()
+        }
+    }
+
     /// The address given to clients.
     pub fn advertised(&self) -> IpAddr {
         match self.advertise_address {

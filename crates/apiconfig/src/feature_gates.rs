@@ -5,21 +5,29 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::gates::Gates;
+use apimachinery::version::Release;
+
+use crate::Releases;
+
 const TABLE: &str = include_str!("feature_gates/gates.txt");
 
-/// The gates that change what this server does, each on or off.
+/// The gates that change what this server does, each on or off, and the releases that their defaults are those of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureGates {
-    /// A short list, because requests search it.
-    off: Vec<&'static str>,
+    gates: Gates,
+    releases: Releases,
 }
 
+/// A gate in one release.
 #[derive(Debug, Clone, Copy)]
 pub struct Gate {
     pub name: &'static str,
-    /// `Alpha`, `Beta`, `GA` or `Deprecated`
-    pub stage: &'static str,
+    /// `Alpha`, `Beta`, `GA` or `Deprecated`; `None` if the gate is newer than the release.
+    pub stage: Option<&'static str>,
     pub upstream_default: bool,
+    /// Kubernetes allows no other value.
+    pub is_locked: bool,
     /// What this server does without the flag.
     pub default: bool,
     pub support: Support,
@@ -33,8 +41,6 @@ pub enum Support {
     Fields,
     /// The server always behaves as with `default`.
     Fixed,
-    /// The same, and Kubernetes has no other value either.
-    Locked,
     /// Only other components read the gate.
     Other,
 }
@@ -49,20 +55,33 @@ impl FeatureGates {
     /// `given` may contain `AllAlpha` and `AllBeta`, which apply to the gates of that stage that it does not name.
     /// `warnings` gets a line for each value that is not honoured.
     pub fn new(given: &BTreeMap<String, bool>, warnings: &mut Vec<String>) -> FeatureGates {
+        FeatureGates::of(Releases::default(), given, warnings)
+    }
+
+    /// Like `new`, with the defaults, stages and locks of the emulated release.
+    pub fn of(
+        releases: Releases,
+        given: &BTreeMap<String, bool>,
+        warnings: &mut Vec<String>,
+    ) -> FeatureGates {
+        let table: Vec<Gate> = all(releases.emulated).collect();
         let mut warn = |name: &str, value: bool, why: &str| {
             warnings.push(format!("--feature-gates={name}={value} is not honoured: {why}"));
         };
         for (name, value) in given {
-            if !matches!(name.as_str(), "AllAlpha" | "AllBeta") && !all().any(|gate| gate.name == name) {
+            let is_known = table.iter().any(|gate| gate.name == name && gate.stage.is_some());
+            if !is_known && !matches!(name.as_str(), "AllAlpha" | "AllBeta") {
                 warn(name, *value, "this version of Kubernetes has no such gate, so it changes nothing");
             }
         }
         let mut off = Vec::new();
-        for gate in all() {
-            let of_stage =
-                || given.get(&format!("All{}", gate.stage)).filter(|_| gate.support != Support::Locked);
-            let value = given.get(gate.name).or_else(of_stage).copied();
-            let default = gate.default;
+        for gate in table {
+            let (named, default) = (given.get(gate.name), gate.default);
+            if gate.is_locked && named == Some(&!default) {
+                warn(gate.name, !default, &format!("the gate is locked to {default}"));
+            }
+            let stage = gate.stage.filter(|_| !gate.is_locked);
+            let value = stage.and_then(|stage| named.or_else(|| given.get(&format!("All{stage}")))).copied();
             match (gate.support, value) {
                 (Support::Fields, Some(true)) => {
                     warn(
@@ -74,43 +93,61 @@ impl FeatureGates {
                 (Support::Fixed, Some(value)) if value != default => {
                     warn(gate.name, value, &format!("the server behaves as if the gate were {default}"));
                 }
-                (Support::Locked, Some(value)) if value != default => {
-                    warn(gate.name, value, &format!("the gate is locked to {default}"));
-                }
                 _ => {}
             }
             if matches!(gate.support, Support::Switch | Support::Fields) && !value.unwrap_or(default) {
                 off.push(gate.name);
             }
         }
-        FeatureGates { off }
+        FeatureGates { gates: Gates::without(off), releases }
     }
 
     /// For the gates that can be switched; a test compares the names in the code with the table.
     pub fn is_on(&self, name: &str) -> bool {
-        !self.off.contains(&name)
+        self.gates.is_on(name)
+    }
+
+    /// For the rules of kinds.
+    pub fn gates(&self) -> &Gates {
+        &self.gates
+    }
+
+    pub fn releases(&self) -> Releases {
+        self.releases
     }
 }
 
-pub fn all() -> impl Iterator<Item = Gate> {
-    TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(parse)
+pub fn all(release: Release) -> impl Iterator<Item = Gate> {
+    TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(move |line| parse(line, release))
 }
 
-fn parse(line: &'static str) -> Option<Gate> {
+fn parse(line: &'static str, release: Release) -> Option<Gate> {
     let mut words = line.split(' ');
+    let name = words.next()?;
+    let support = match words.next()? {
+        "switch" => Support::Switch,
+        "fields" => Support::Fields,
+        "fixed" => Support::Fixed,
+        "other" => Support::Other,
+        _ => return None,
+    };
+    let own_default = words.next()?.parse().ok();
+    let (mut stage, mut upstream_default, mut is_locked) = (None, false, false);
+    for change in words {
+        let mut parts = change.split(':');
+        if parts.next()?.parse::<Release>().ok()? <= release {
+            stage = Some(parts.next()?);
+            upstream_default = parts.next()?.parse().ok()?;
+            is_locked = parts.next() == Some("locked");
+        }
+    }
     Some(Gate {
-        name: words.next()?,
-        stage: words.next()?,
-        upstream_default: words.next()?.parse().ok()?,
-        default: words.next()?.parse().ok()?,
-        support: match words.next()? {
-            "switch" => Support::Switch,
-            "fields" => Support::Fields,
-            "fixed" => Support::Fixed,
-            "locked" => Support::Locked,
-            "other" => Support::Other,
-            _ => return None,
-        },
+        name,
+        stage,
+        upstream_default,
+        is_locked,
+        default: own_default.unwrap_or(upstream_default),
+        support,
     })
 }
 
@@ -152,7 +189,31 @@ mod tests {
     }
 
     #[test]
+    fn defaults_and_locks_are_those_of_the_emulated_release() {
+        for (minor, name, value, is_on, warns) in [
+            (34, "ImageVolume", None, false, false),
+            (35, "ImageVolume", None, true, false),
+            (35, "ImageVolume", Some(false), false, false),
+            (36, "ImageVolume", Some(false), true, true),
+            (35, "NodeDeclaredFeatures", Some(true), true, false),
+            (34, "NodeDeclaredFeatures", Some(true), false, true),
+        ] {
+            let (given, mut warnings) =
+                (value.map(|value| (name.to_owned(), value)).into_iter().collect(), Vec::new());
+            let gates = FeatureGates::of(Releases::emulating(Release(minor)), &given, &mut warnings);
+            assert_eq!(
+                (gates.is_on(name), !warnings.is_empty()),
+                (is_on, warns),
+                "1.{minor} {name} {value:?}"
+            );
+        }
+    }
+
+    #[test]
     fn every_line_of_the_table_is_a_gate() {
-        assert_eq!(all().count(), TABLE.lines().filter(|line| !line.starts_with('#')).count());
+        assert_eq!(
+            all(Release::DEFAULT).filter(|gate| gate.stage.is_some()).count(),
+            TABLE.lines().filter(|line| !line.starts_with('#')).count()
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! `--runtime-config`: the built-in APIs that clients see.
+//! `--runtime-config` and `--emulated-version`: the built-in APIs that clients see.
 //!
 //! A resource's own setting wins over its version's, that over the stage's (`api/ga`), and that over `api/all`.
 //! Invariants: objects of an API that is off stay in the store. The server's own requests see every API, and custom
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::kinds::{Catalog, Resource};
+use apimachinery::version::Release;
 
 const STAGES: [&str; 4] = ["api/all", "api/ga", "api/beta", "api/alpha"];
 /// Groups that kube-apiserver knows and this server does not serve.
@@ -17,6 +18,22 @@ const ABSENT_GROUPS: &[&str] = &[
     "internal.apiserver.k8s.io",
     "storagemigration.k8s.io",
 ];
+
+/// The resources that are newer than the oldest release that can be emulated: the release, group and version, plural.
+/// Source: `APILifecycleIntroduced` of upstream's types.
+const INTRODUCED: &[(Release, &str, &str)] = &[
+    (Release(36), "admissionregistration.k8s.io/v1", "mutatingadmissionpolicies"),
+    (Release(36), "admissionregistration.k8s.io/v1", "mutatingadmissionpolicybindings"),
+];
+
+/// When a resource is served although it is newer than the emulated release.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ForwardCompatibility {
+    /// If a beta version of it is switched on
+    pub after_beta: bool,
+    /// If it or its version is switched on by name
+    pub when_named: bool,
+}
 
 /// The default switches nothing off.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,6 +71,35 @@ impl RuntimeConfig {
         Ok(RuntimeConfig { settings })
     }
 
+    /// Switches off what `release` does not have.
+    pub fn emulating(
+        mut self,
+        release: Release,
+        forward: ForwardCompatibility,
+    ) -> Result<RuntimeConfig, String> {
+        for (introduced, version, plural) in
+            INTRODUCED.iter().filter(|(introduced, ..)| *introduced > release)
+        {
+            let (resource, beta) = (format!("{version}/{plural}"), format!("{version}beta1"));
+            let is_on = |key: &str| self.settings.get(key) == Some(&true);
+            let has_beta = self.setting(&beta, plural) == Some(true);
+            if (forward.after_beta && has_beta)
+                || (forward.when_named && (is_on(&resource) || is_on(version)))
+            {
+                continue;
+            }
+            if is_on(&resource) {
+                return Err(format!(
+                    "cannot enable resource {resource} in runtime-config because it is introduced at {introduced} \
+                     after the current version {release}. Consider setting \
+                     --runtime-config-emulation-forward-compatible=true"
+                ));
+            }
+            self.settings.insert(resource, false);
+        }
+        Ok(self)
+    }
+
     /// Whether nothing was set.
     pub fn is_default(&self) -> bool {
         self.settings.is_empty()
@@ -66,11 +112,15 @@ impl RuntimeConfig {
 
     fn is_off(&self, resource: &Resource) -> bool {
         let version = format!("{}/{}", resource.group, resource.version);
-        let stage =
-            ["alpha", "beta"].into_iter().find(|stage| resource.version.contains(stage)).unwrap_or("ga");
-        let keys =
-            [format!("{version}/{}", resource.plural), version, format!("api/{stage}"), "api/all".to_owned()];
-        resource.custom.is_none() && keys.iter().find_map(|key| self.settings.get(key)) == Some(&false)
+        resource.custom.is_none() && self.setting(&version, &resource.plural) == Some(false)
+    }
+
+    /// `version` begins with its group.
+    fn setting(&self, version: &str, plural: &str) -> Option<bool> {
+        let name = version.rsplit('/').next().unwrap_or_default();
+        let stage = ["alpha", "beta"].into_iter().find(|stage| name.contains(stage)).unwrap_or("ga");
+        let keys = [&format!("{version}/{plural}"), version, &format!("api/{stage}"), "api/all"];
+        keys.into_iter().find_map(|key| self.settings.get(key)).copied()
     }
 }
 
@@ -115,6 +165,30 @@ mod tests {
         let has = |group, plural| catalog.find(group, "v1", plural).is_some();
         assert!(has("apps", "deployments") && !has("apps", "daemonsets"));
         assert!(has("batch", "jobs") && !has("batch", "cronjobs"));
+    }
+
+    #[test]
+    fn a_resource_of_a_later_release_is_served_only_if_the_flags_ask_for_it() {
+        let (version, beta) = ("admissionregistration.k8s.io/v1", "admissionregistration.k8s.io/v1beta1");
+        let resource = "admissionregistration.k8s.io/v1/mutatingadmissionpolicies";
+        for (minor, key, after_beta, when_named, expected) in [
+            (36, "api/ga", false, false, Some(true)),
+            (35, "api/ga", true, true, Some(false)),
+            (35, beta, false, true, Some(false)),
+            (35, beta, true, false, Some(true)),
+            (35, version, true, false, Some(false)),
+            (35, version, false, true, Some(true)),
+            (34, resource, false, true, Some(true)),
+            (34, resource, false, false, None),
+        ] {
+            let forward = ForwardCompatibility { after_beta, when_named };
+            let config = read(&[(key, true)]).0.unwrap().emulating(Release(minor), forward).ok();
+            let catalog = config.map(|config| config.restrict(Catalog::builtin()));
+            let is_served = catalog.map(|catalog| {
+                catalog.find("admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies").is_some()
+            });
+            assert_eq!(is_served, expected, "1.{minor} {key} {forward:?}");
+        }
     }
 
     #[test]

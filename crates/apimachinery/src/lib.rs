@@ -20,6 +20,7 @@ mod defaulter;
 pub mod defaults;
 pub mod duration;
 pub mod equality;
+pub mod gates;
 pub mod groups;
 pub mod json;
 pub mod jsonpath;

@@ -297,6 +297,11 @@ fn pattern(text: &str, expression: &str, examples: &[&str]) -> String {
     format!("{text} ({given}regex used for validation is '{expression}')")
 }
 
+/// The format of the name of a Service.
+pub(crate) fn of_service(gates: &crate::gates::Gates) -> fn(&str) -> Vec<String> {
+    if gates.is_on("RelaxedServiceNameValidation") { dns1123_label } else { dns1035_label }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

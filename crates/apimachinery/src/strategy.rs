@@ -9,6 +9,7 @@ pub(crate) mod erased;
 use std::collections::BTreeMap;
 
 use crate::amounts::Amounts;
+use crate::gates::Gates;
 use crate::printer::{AGE, Column, NAME, Now};
 use crate::views::corev1::ScopedResourceSelectorRequirement;
 use crate::views::resourcev1::DeviceSelector;
@@ -16,6 +17,9 @@ use crate::views::{At, ListAt, View, Writable};
 use crate::{Value, meta, names};
 
 pub(crate) type Mut<'a, V> = <V as Writable<'a>>::Mut;
+
+/// What is wrong with a name
+pub(crate) type NameFormat = fn(&str) -> Vec<String>;
 
 pub(crate) type FieldPaths = &'static [&'static [&'static str]];
 
@@ -177,7 +181,9 @@ pub struct Caller<'a> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Options {
-    pub(crate) name_format: fn(&str) -> Vec<String>,
+    pub(crate) name_format: NameFormat,
+    /// Replaces `name_format` for a new object
+    pub(crate) gated_name_format: Option<fn(&Gates) -> NameFormat>,
     /// By the name of the object
     pub(crate) deletion_refusal: fn(&str) -> Option<&'static str>,
     pub(crate) prefix_check: PrefixCheck,
@@ -229,6 +235,7 @@ pub struct Options {
 impl Options {
     pub(crate) const DEFAULT: Options = Options {
         name_format: names::dns1123_subdomain,
+        gated_name_format: None,
         deletion_refusal: |_| None,
         prefix_check: PrefixCheck::Always,
         unknown_selector: |field| format!("field label not supported: {field}"),

@@ -24,7 +24,9 @@ mod cursor;
 mod read;
 mod write;
 
-pub(crate) use cursor::{At, Cursor, ListAt, MapAt, ResourceListAt, TextMapAt, TextsAt, collect_errors};
+pub(crate) use cursor::{
+    At, Cursor, ListAt, MapAt, ResourceListAt, TextMapAt, TextsAt, collect_errors, collect_errors_with,
+};
 pub use read::{IntOrString, Item, List, Map, Quantity, Time, View};
 pub(crate) use write::{Fill, Writable};
 pub use write::{ListMut, MapMut, Place, ReadAs, ScalarMut, ViewMut};

@@ -185,7 +185,7 @@ async fn create_together(server: &ApiServer) -> Result<bool, EnsureError> {
     if !registry.create_together(namespaces.collect()).await.map_err(EnsureError::Create)? {
         return Ok(false);
     }
-    let policy = policy::objects().into_iter();
+    let policy = policy::objects(server.config().feature_gates.gates()).into_iter();
     let policy = policy.filter_map(|PolicyObject { plural, namespace, value, .. }| {
         write("rbac.authorization.k8s.io", plural, namespace, value)
     });
@@ -198,7 +198,10 @@ async fn create_together(server: &ApiServer) -> Result<bool, EnsureError> {
 async fn ensure_once(server: &ApiServer) -> Result<(), EnsureError> {
     if !create_together(server).await? {
         run(NAMESPACES.iter().map(|name| ensure_namespace(server, name))).await?;
-        run(policy::objects().into_iter().map(|wanted| reconcile(server, wanted))).await?;
+        run(policy::objects(server.config().feature_gates.gates())
+            .into_iter()
+            .map(|wanted| reconcile(server, wanted)))
+        .await?;
         retired::delete(server).await?;
         skip_unreadable(
             kubernetes_service::ensure_range(server.registry()).await.map_err(EnsureError::Create),

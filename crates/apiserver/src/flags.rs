@@ -9,6 +9,7 @@ mod api;
 mod audit;
 mod authorization;
 mod command_line;
+mod emulation;
 mod identity;
 mod inert;
 pub(crate) mod logging;

@@ -24,6 +24,15 @@ use crate::lifecycle::Health;
 use crate::state::Layers;
 use crate::{ApiServer, StartError, default_objects};
 
+// The tasks that have health checks of their own.
+pub(crate) const CRDS: &str = "CRD controller";
+pub(crate) const API_SERVICES: &str = "APIService controller";
+pub(crate) const PUBLISHED_CAS: &str = "published CAs";
+pub(crate) const FLOW_CONTROL: &str = "flow control";
+pub(crate) const OWN_SERVICE: &str = "Service kubernetes";
+pub(crate) const ADDRESS_REPAIR: &str = "repair of IPAddresses";
+pub(crate) const TOKEN_USES: &str = "last uses of tokens";
+
 /// Starts the server on `store`. Returns when the feed has caught up and the default objects exist.
 pub fn start(
     config: Config,
@@ -88,10 +97,8 @@ async fn start_unboxed(
 }
 
 fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
-    keep_running(server, "CRD controller", |server, stop| {
-        poststart::crd::run(server.0.registry.clone(), stop)
-    });
-    keep_running(server, "APIService controller", |server, stop| {
+    keep_running(server, CRDS, |server, stop| poststart::crd::run(server.0.registry.clone(), stop));
+    keep_running(server, API_SERVICES, |server, stop| {
         aggregation::availability::run(server.0.aggregation.clone(), stop)
     });
     if !server.config().disable_admission_plugins.iter().any(|name| name == "ValidatingAdmissionPolicy") {
@@ -100,14 +107,14 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
         });
     }
     keep_running(server, "default objects", |server, _| default_objects::create_system_objects(server));
-    keep_running(server, "Service kubernetes", |server, stop| {
+    keep_running(server, OWN_SERVICE, |server, stop| {
         poststart::kubernetes_service::run(server.0.registry.clone(), stop)
     });
-    keep_running(server, "repair of IPAddresses", |server, stop| {
+    keep_running(server, ADDRESS_REPAIR, |server, stop| {
         poststart::ip_addresses::run(server.0.registry.clone(), stop)
     });
-    keep_running(server, "published CAs", |server, _| default_objects::publish_authentication(server));
-    keep_running(server, "flow control", |server, stop| async move {
+    keep_running(server, PUBLISHED_CAS, |server, _| default_objects::publish_authentication(server));
+    keep_running(server, FLOW_CONTROL, |server, stop| async move {
         let Some(levels) = server.flow_control().levels() else { return };
         server.described().await;
         poststart::flow_schemas::run(server.0.registry.clone(), levels, stop).await;
@@ -116,7 +123,7 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
         let Layers { registry, authenticator, .. } = &*server.0;
         poststart::secret_tokens::run(registry.clone(), authenticator.clone(), secrets.clone(), stop)
     });
-    keep_running(server, "last uses of tokens", |server, stop| {
+    keep_running(server, TOKEN_USES, |server, stop| {
         poststart::token_tracking::run(server.0.registry.clone(), server.0.authenticator.clone(), stop)
     });
 }

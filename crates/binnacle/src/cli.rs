@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
 use apimachinery::cidr::ServiceRanges;
+use apimachinery::version::{Release, ReleaseError};
 use clap::{Args, Parser, Subcommand};
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
@@ -108,6 +109,10 @@ pub(crate) struct Up {
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
+    /// The release of Kubernetes whose API is served, from 1.34 on [default: the newest]
+    #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub(crate) emulated_version: Release,
     /// Where the API server listens (HTTPS): ADDRESS:PORT, or a port of localhost
     #[arg(long, default_value = API, value_parser = address)]
     pub(crate) api: SocketAddr,
@@ -153,6 +158,10 @@ pub(crate) struct LocalCluster {
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
+    /// The release of Kubernetes whose API is served, from 1.34 on [default: the newest]
+    #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub(crate) emulated_version: Release,
     /// API ports, one per member [default: 6443,6444,6445,...]
     #[arg(long, value_delimiter = ',')]
     pub(crate) api_ports: Vec<u16>,
@@ -239,6 +248,8 @@ pub(crate) struct Member {
     pub(crate) peer: SocketAddr,
     #[arg(long)]
     pub(crate) initial_cluster: String,
+    #[arg(long, default_value_t = Release::DEFAULT)]
+    pub(crate) emulated_version: Release,
     #[arg(long, default_value_t = 0)]
     pub(crate) nodes: u16,
     #[arg(long, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
@@ -260,6 +271,11 @@ pub(crate) enum ValueError {
     HostName,
     #[error("{given} ports given for {members} members")]
     PortCount { given: usize, members: usize },
+}
+
+/// An empty variable counts as unset.
+fn emulated_version(text: &str) -> Result<Release, ReleaseError> {
+    if text.is_empty() { Ok(Release::DEFAULT) } else { Release::emulated(text) }
 }
 
 fn odd_members(text: &str) -> Result<u8, ValueError> {

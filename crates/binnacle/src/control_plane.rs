@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apimachinery::version::Release;
+
 use crate::cli::Up;
 use crate::host::{ANY_PORT, Context, Error, Host};
 use crate::{member, up};
@@ -31,6 +33,7 @@ pub struct ControlPlaneBuilder {
     dir: Option<PathBuf>,
     nodes: Option<u16>,
     controllers: Option<String>,
+    emulated_version: Option<String>,
 }
 
 impl ControlPlaneBuilder {
@@ -50,11 +53,18 @@ impl ControlPlaneBuilder {
         Self { controllers: Some(selection.into()), ..self }
     }
 
+    /// The release of Kubernetes whose API is served, as kube-apiserver's `--emulated-version` says it: `1.34`.
+    pub fn emulated_version(self, release: impl Into<String>) -> Self {
+        Self { emulated_version: Some(release.into()), ..self }
+    }
+
     /// Returns when the API server is ready.
     pub async fn start(self) -> Result<ControlPlane, Error> {
         let controllers = self.controllers.as_deref().unwrap_or("*").parse::<controllers::Selection>();
         let controllers = controllers.map_err(|error| Error::Start(error.to_string()))?;
-        let work = move |context| run(self.nodes, controllers, context);
+        let release = self.emulated_version.as_deref().map_or(Ok(Release::DEFAULT), Release::emulated);
+        let release = release.map_err(|error| Error::Start(format!("invalid emulated version: {error}")))?;
+        let work = move |context| run(self.nodes, controllers, release, context);
         let (host, places) = Host::start(self.dir, member::runtime, work).await?;
         Ok(ControlPlane { host, places })
     }
@@ -63,6 +73,7 @@ impl ControlPlaneBuilder {
 async fn run(
     nodes: Option<u16>,
     controllers: controllers::Selection,
+    emulated_version: Release,
     context: Context<Places>,
 ) -> anyhow::Result<()> {
     let Context { dir, is_temporary, stop, started } = context;
@@ -72,6 +83,7 @@ async fn run(
         nodes,
         service_cluster_ip_range: None,
         controllers,
+        emulated_version,
         api,
         store,
         peer,

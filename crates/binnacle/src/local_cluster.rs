@@ -86,6 +86,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
         nodes: settings.nodes,
         service_ranges,
         controllers: options.controllers.clone(),
+        emulated_version: options.emulated_version,
     };
     drop(reserved); // releases the ports, on which the members listen next
     let mut members = tokio::select! {
@@ -194,6 +195,7 @@ struct Launcher {
     nodes: u16,
     service_ranges: ServiceRanges,
     controllers: controllers::Selection,
+    emulated_version: apimachinery::version::Release,
 }
 
 impl Launcher {
@@ -226,6 +228,7 @@ impl Launcher {
             .args(["--nodes", &self.nodes.to_string()])
             .args(["--service-cluster-ip-range", &self.service_ranges.to_string()])
             .arg(format!("--controllers={}", self.controllers))
+            .arg(format!("--emulated-version={}", self.emulated_version))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use apimachinery::cidr::ServiceRanges;
+use apimachinery::version::Release;
 use kubeclient::{Client, Cluster, Credentials, KubeConfig, Transport};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -47,6 +48,7 @@ pub(crate) struct Plan {
     pub(crate) simulated_nodes: u16,
     pub(crate) service_ranges: ServiceRanges,
     pub(crate) controllers: controllers::Selection,
+    pub(crate) emulated_version: Release,
     /// More names and addresses for the API server's certificate.
     pub(crate) server_names: Vec<String>,
     /// Whether writes are synced.
@@ -82,6 +84,7 @@ pub(crate) async fn run(options: Member) -> Result<()> {
         simulated_nodes: options.nodes,
         service_ranges: options.service_cluster_ip_range,
         controllers: options.controllers,
+        emulated_version: options.emulated_version,
         server_names: Vec::new(),
         is_durable: true,
     };
@@ -407,7 +410,7 @@ fn apiserver_config(plan: &Plan, pki: &Pki, log_dir: &Path) -> Result<apiserver:
         },
         // The controllers that the first and the last one rely on run in this process.
         enable_admission_plugins: texts(&["ServiceAccount", "NodeRestriction", "TaintNodesByCondition"]),
-        ..apiserver::Config::default()
+        ..apiserver::Config::emulating(plan.emulated_version)
     })
 }
 

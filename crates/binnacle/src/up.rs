@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Result;
+use apimachinery::version::Release;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
@@ -69,6 +70,7 @@ pub(crate) async fn start(
         simulated_nodes: settings.nodes,
         service_ranges,
         controllers: options.controllers.clone(),
+        emulated_version: options.emulated_version,
         server_names: options.tls_san.clone(),
         is_durable,
     };
@@ -116,6 +118,9 @@ fn again(options: &Up) -> String {
     let mut command = format!("{} up", program());
     if options.dir != Path::new("binnacle-data") {
         command.push_str(&format!(" --dir {}", quoted_path(&options.dir)));
+    }
+    if options.emulated_version != Release::DEFAULT {
+        command.push_str(&format!(" --emulated-version {}", options.emulated_version));
     }
     for (flag, address, default) in [
         ("--api", options.api, cli::API),

@@ -42,6 +42,20 @@ async fn has(store: &Store, value: &str) -> bool {
 #[tokio::test]
 async fn a_control_plane_runs_workloads_and_collects_their_garbage() {
     let plane = ControlPlane::builder().nodes(1).start().await.unwrap();
+    assert_eq!(run_a_deployment(plane).await["terminatingReplicas"], 0);
+}
+
+#[tokio::test]
+async fn so_does_one_that_emulates_an_older_release() {
+    let emulating = |release: &str| ControlPlane::builder().nodes(1).emulated_version(release).start();
+    assert_eq!(run_a_deployment(emulating("1.34").await.unwrap()).await.get("terminatingReplicas"), None);
+    assert!(
+        matches!(emulating("1.33").await, Err(Error::Start(reason)) if reason.contains("between 1.34 and"))
+    );
+}
+
+/// Returns the status that the deployment had when it was ready.
+async fn run_a_deployment(plane: ControlPlane) -> serde_json::Value {
     let (labels, containers) =
         (json!({"app": "web"}), json!([{"name": "web", "image": "registry.example/web"}]));
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
@@ -53,10 +67,12 @@ async fn a_control_plane_runs_workloads_and_collects_their_garbage() {
     deployments.create(&deployment).await.unwrap();
     eventually("a ready pod", async || deployments.get("web").await.unwrap()["status"]["readyReplicas"] == 1)
         .await;
+    let status = deployments.get("web").await.unwrap()["status"].clone();
     deployments.delete("web", &DeleteOptions::background()).await.unwrap();
     let pods = client(&plane).api("", "v1", "pods").namespace("default");
     eventually("no pods", async || pods.list(&ListOptions::default()).await.unwrap().items.is_empty()).await;
     plane.stop().await.unwrap();
+    status
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The syntax tree of an expression.
 
+use apimachinery::version::Release;
+
 /// Number of an expression, used as an index for information about it.
 pub(crate) type Id = usize;
 
@@ -13,11 +15,13 @@ pub(crate) struct Dialect {
     pub(crate) bindings: bool,
     /// `quantity.sign()` besides `sign(quantity)`
     pub(crate) sign_as_member: bool,
+    /// Only the functions that this release of Kubernetes has
+    pub(crate) oldest: Option<Release>,
 }
 
 impl Default for Dialect {
     fn default() -> Dialect {
-        Dialect { patches: false, bindings: true, sign_as_member: true }
+        Dialect { patches: false, bindings: true, sign_as_member: true, oldest: None }
     }
 }
 

@@ -210,6 +210,9 @@ impl Checker<'_> {
     }
 
     fn overloads(&self, function: &str) -> Option<&'static [Overload]> {
+        if library::is_newer(function, self.dialect.oldest) {
+            return None;
+        }
         library::overloads(function).filter(|_| self.dialect.patches || function != patches::ESCAPE)
     }
 

@@ -2,7 +2,9 @@
 //!
 //! Source: k8s.io/dynamic-resource-allocation `cel/compile.go`. Not here: running them (crates/scheduler).
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+
+use apimachinery::version::Release;
 
 use crate::declare::{ATTRIBUTE, Declared, Shape};
 use crate::program::COST_MAX;
@@ -12,7 +14,7 @@ const DRIVER_LENGTH_MAX: i64 = 63;
 const ATTRIBUTE_LENGTH_MAX: i64 = 64;
 const ATTRIBUTES_MAX: i64 = 32;
 
-static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
+fn environment(has_shared_devices: bool) -> Environment {
     let declared = |name: &str, shape, elements_max| {
         Arc::new(Declared { name: name.to_owned(), shape, elements_max, size_bytes_min: 1 })
     };
@@ -26,13 +28,15 @@ static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
         ("capacity", by_domain(declared("kubernetes.Quantity", quantity, 0))),
         ("driver", declared("string", Shape::Plain(Type::String), DRIVER_LENGTH_MAX)),
     ];
-    let fields = fields.into_iter().map(|(name, field)| (name.to_owned(), field)).collect();
+    let fields =
+        fields.into_iter().filter(|(name, _)| has_shared_devices || *name != "allowMultipleAllocations");
+    let fields = fields.map(|(name, field)| (name.to_owned(), field)).collect();
     Environment::new().for_new_expressions(true).declare_data(
         "device",
         &declared("kubernetes.DRADevice", Shape::Object(fields), 0),
         false,
     )
-});
+}
 
 /// Why a selector may not be stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +50,16 @@ pub enum SelectorError {
 }
 
 pub fn check_selector(expression: &str) -> Result<(), SelectorError> {
-    let program = ENVIRONMENT.compile(expression)?;
+    check_compatible_selector(expression, Release::DEFAULT, true)
+}
+
+/// Refuses what the release `oldest` does not have. `has_shared_devices` is the feature gate DRAConsumableCapacity.
+pub fn check_compatible_selector(
+    expression: &str,
+    oldest: Release,
+    has_shared_devices: bool,
+) -> Result<(), SelectorError> {
+    let program = environment(has_shared_devices).compatible_with(Some(oldest)).compile(expression)?;
     match program.type_() {
         Type::Bool | Type::Dyn if program.cost().max > COST_MAX => Err(SelectorError::TooCostly),
         Type::Bool | Type::Dyn => Ok(()),

@@ -16,6 +16,8 @@ mod times;
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use apimachinery::version::Release;
+
 use crate::types::Type;
 use crate::value::{Evaluated, Value};
 
@@ -32,6 +34,13 @@ pub(crate) struct Overload {
     /// For a member call, including the target
     pub(crate) args: Vec<Type>,
     pub(crate) result: Type,
+}
+
+/// Whether the function or macro is newer than the release of Kubernetes. Source: apiserver pkg/cel/environment.
+pub(crate) fn is_newer(function: &str, release: Option<Release>) -> bool {
+    let is_of_lists =
+        matches!(function, "distinct" | "flatten" | "lists.range" | "reverse" | "slice" | "sort" | "sortBy");
+    is_of_lists && release.is_some_and(|release| release < Release(34))
 }
 
 pub(crate) fn overloads(function: &str) -> Option<&'static [Overload]> {

@@ -19,6 +19,7 @@ mod declared;
 use std::sync::Arc;
 
 use apimachinery::Object;
+use apimachinery::version::Release;
 use serde_json::Value as Json;
 
 use crate::declare::Declared;
@@ -73,6 +74,7 @@ impl Expression {
 pub struct Variables {
     has_params: bool,
     are_new: bool,
+    oldest: Option<Release>,
     object: Type,
     params: Type,
     composed: Vec<Composed>,
@@ -118,13 +120,26 @@ const FIXED: usize = 8;
 
 impl Variables {
     pub fn new(has_params: bool) -> Variables {
-        Variables { has_params, are_new: false, object: Type::Dyn, params: Type::Dyn, composed: Vec::new() }
+        Variables {
+            has_params,
+            are_new: false,
+            oldest: None,
+            object: Type::Dyn,
+            params: Type::Dyn,
+            composed: Vec::new(),
+        }
     }
 
     /// For the validation of new expressions: refuses what kube-apiserver does not compile.
     #[must_use]
     pub fn for_new_expressions(self) -> Variables {
         Variables { are_new: true, ..self }
+    }
+
+    /// Refuses what this release of Kubernetes does not have.
+    #[must_use]
+    pub fn compatible_with(self, oldest: Release) -> Variables {
+        Variables { oldest: Some(oldest), ..self }
     }
 
     /// Checks expressions with known types of the objects and parameters.
@@ -196,7 +211,7 @@ impl Variables {
                 environment.declare(&format!("variables.{}", variable.name), variable.type_.clone());
         }
         if self.are_new {
-            environment = environment.for_new_expressions(false);
+            environment = environment.for_new_expressions(false).compatible_with(self.oldest);
         }
         match kind {
             Kind::Configuration | Kind::Patch => environment.with_patches(),

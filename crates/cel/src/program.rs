@@ -11,6 +11,8 @@
 
 use std::sync::Arc;
 
+use apimachinery::version::Release;
+
 use crate::ast::Dialect;
 use crate::checker::{self, Variable};
 use crate::cost::{self, CostRange};
@@ -88,6 +90,10 @@ impl Environment {
     /// For new expressions: refuses what kube-apiserver does not compile. `bindings` keeps `cel.bind`.
     pub(crate) fn for_new_expressions(self, bindings: bool) -> Environment {
         Environment { dialect: Dialect { bindings, sign_as_member: false, ..self.dialect }, ..self }
+    }
+
+    pub(crate) fn compatible_with(self, oldest: Option<Release>) -> Environment {
+        Environment { dialect: Dialect { oldest, ..self.dialect }, ..self }
     }
 
     /// Parses, checks and plans an expression, and estimates its cost.

@@ -17,7 +17,7 @@ use serde_json::Value as Json;
 use crate::program::COST_MAX;
 use crate::value::{Failure, Value, of_json};
 use compile::{Compiled, Site};
-pub use definition::DefinitionRules;
+pub use definition::{CompatibleRules, DefinitionRules};
 
 /// Cost limit of all rules for one object, which is roughly a second.
 pub const OBJECT_COST_MAX: i64 = 10_000_000;

@@ -11,7 +11,7 @@ use crate::paths;
 use crate::schemas::Schemas;
 use crate::version_3::info;
 
-pub fn document(catalog: &Catalog) -> Value {
+pub fn document(catalog: &Catalog, release: &str) -> Value {
     let mut schemas = Schemas::new(catalog);
     let mut paths = Map::new();
     for group in catalog.groups() {
@@ -25,7 +25,7 @@ pub fn document(catalog: &Catalog) -> Value {
     if let Some(definitions) = definitions.as_object_mut() {
         definitions.values_mut().for_each(schema);
     }
-    json!({"swagger": "2.0", "info": info(), "paths": paths, "definitions": definitions})
+    json!({"swagger": "2.0", "info": info(release), "paths": paths, "definitions": definitions})
 }
 
 /// Operations by method, and their common parameters.
@@ -53,7 +53,9 @@ fn operation(operation: &mut Map<String, Value>) {
         }));
         operation.insert("consumes".to_owned(), json!(types));
     }
-    operation.insert("parameters".to_owned(), json!(parameters));
+    if !parameters.is_empty() {
+        operation.insert("parameters".to_owned(), json!(parameters));
+    }
     let mut produced = Vec::new();
     let responses = operation.get_mut("responses").and_then(Value::as_object_mut);
     for response in responses.into_iter().flatten().map(|(_, response)| response) {
@@ -153,7 +155,7 @@ mod tests {
 
     #[test]
     fn built_in_kinds_read_as_old_clients_expect() {
-        let document = document(Catalog::builtin());
+        let document = document(Catalog::builtin(), "1.36");
         let definitions = &document["definitions"];
         for (name, definition) in definitions.as_object().unwrap() {
             check(definition, definitions, name);

@@ -54,20 +54,20 @@ pub fn hash_of(catalog: &Catalog, group: &str, version: &str) -> String {
     hash
 }
 
-/// The document of one group and version.
-pub fn document(catalog: &Catalog, group: &str, version: &str) -> Value {
+/// The document of one group and version. `release` is that of Kubernetes, such as `1.36`.
+pub fn document(catalog: &Catalog, group: &str, version: &str, release: &str) -> Value {
     let mut schemas = schemas::Schemas::new(catalog);
     let paths = paths::all(catalog, group, version, &mut schemas);
     json!({
         "openapi": "3.0.0",
-        "info": info(),
+        "info": info(release),
         "paths": paths,
         "components": {"schemas": schemas.into_value()},
     })
 }
 
-pub(crate) fn info() -> Value {
-    json!({"title": "Kubernetes", "version": apimachinery::version::git_version()})
+pub(crate) fn info(release: &str) -> Value {
+    json!({"title": "Kubernetes", "version": release})
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn kubectl_finds_the_patch_operation_of_every_kind_with_its_parameters() {
         for resource in kinds::resources().iter().filter(|resource| resource.verbs.patch) {
-            let document = document(Catalog::builtin(), &resource.group, &resource.version);
+            let document = document(Catalog::builtin(), &resource.group, &resource.version, "1.36");
             let wanted = json!({"group": resource.group, "version": resource.version, "kind": resource.kind});
             let patch = document["paths"]
                 .as_object()
@@ -115,7 +115,7 @@ mod tests {
         }
         for group in Catalog::builtin().groups() {
             for version in &group.versions {
-                let document = document(Catalog::builtin(), &group.name, version);
+                let document = document(Catalog::builtin(), &group.name, version, "1.36");
                 let mut found = Vec::new();
                 references(&document, &mut found);
                 assert!(!found.is_empty(), "{}", group.name);
@@ -123,6 +123,26 @@ mod tests {
                     let name = target.strip_prefix("#/components/schemas/").unwrap();
                     assert!(document["components"]["schemas"].get(name).is_some(), "{target}");
                 }
+            }
+        }
+    }
+
+    /// Go's types read an empty list and then omit it, which Kubernetes' test of the round trip takes for a loss.
+    #[test]
+    fn no_document_has_an_empty_list() {
+        fn check(name: &str, value: &Value) {
+            match value {
+                Value::Object(fields) => fields.iter().for_each(|(name, value)| check(name, value)),
+                Value::Array(items) => {
+                    assert!(!items.is_empty(), "{name}");
+                    items.iter().for_each(|item| check(name, item));
+                }
+                _ => {}
+            }
+        }
+        for group in Catalog::builtin().groups() {
+            for version in &group.versions {
+                check("", &document(Catalog::builtin(), &group.name, version, "1.36"));
             }
         }
     }
@@ -141,7 +161,7 @@ mod tests {
 
     #[test]
     fn fields_name_their_choices_and_defaults() {
-        let document = document(Catalog::builtin(), "apps", "v1");
+        let document = document(Catalog::builtin(), "apps", "v1", "1.36");
         let schemas = &document["components"]["schemas"];
         let field = |type_name: &str, field: &str| &schemas[type_name]["properties"][field];
         let policy = field("io.k8s.api.core.v1.Container", "imagePullPolicy");
@@ -157,7 +177,7 @@ mod tests {
 
     #[test]
     fn fields_are_described_and_say_how_their_lists_merge() {
-        let document = document(Catalog::builtin(), "apps", "v1");
+        let document = document(Catalog::builtin(), "apps", "v1", "1.36");
         let schemas = &document["components"]["schemas"];
         let containers = &schemas["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"];
         assert!(containers["description"].as_str().unwrap().contains("containers"));

@@ -38,7 +38,14 @@ impl Registry {
                 fresh = true;
                 continue;
             };
-            let bound = match text::bind(old.record(), shown_key, name, binding, now_s()) {
+            let bound = match text::bind(
+                self.config().feature_gates.gates(),
+                old.record(),
+                shown_key,
+                name,
+                binding,
+                now_s(),
+            ) {
                 // The cache may be outdated.
                 Err(_) if !fresh => continue,
                 bound => bound?,

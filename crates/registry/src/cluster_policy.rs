@@ -1,4 +1,4 @@
-//! What the server's flags forbid in pods and pod templates: `--allow-privileged=false`, and gated values.
+//! What the server's flags forbid in pods and pod templates: `--allow-privileged=false`, and the gate SELinuxMount.
 //!
 //! Invariant: a container that is stored already and does not change is not refused, so that its pod can lose its
 //! finalizers and its workload can be scaled down. Texts are upstream's (`pkg/apis/core/validation`).
@@ -18,14 +18,13 @@ pub(crate) fn validate(
     new: &Value,
     old: Option<&Value>,
 ) -> Vec<FieldError> {
-    let may_restart_all = config.feature_gates.is_on("RestartAllContainersOnContainerExits");
     let Some(fields) = stored.options().pod_spec_path else { return Vec::new() };
     let [spec, old_spec] = [new, old.unwrap_or(&Value::Null)]
         .map(|object| PodSpec::of(fields.iter().fold(object, |value, field| &value[field])));
     let root = fields.join(".");
     let root = Path::new(&root);
     let mut errors = Vec::from_iter(validate_selinux_policy(config, spec, old_spec, &root));
-    if config.allow_privileged && may_restart_all {
+    if config.allow_privileged {
         return errors;
     }
     let mut adds_host_process = false;
@@ -39,20 +38,16 @@ pub(crate) fn validate(
                 continue;
             }
             let path = list_path.index(index);
-            if !config.allow_privileged && container.security_context().privileged() == Some(true) {
+            if container.security_context().privileged() == Some(true) {
                 let context = path.child("securityContext");
                 errors.push(FieldError::forbidden(
                     &context.child("privileged"),
                     "disallowed by cluster policy",
                 ));
             }
-            let rules = path.child("restartPolicyRules");
-            if !may_restart_all {
-                errors.extend(validate_restart_rules(list, container, &rules));
-            }
         }
     }
-    if !config.allow_privileged && adds_host_process {
+    if adds_host_process {
         errors.push(FieldError::forbidden(&root, "hostProcess containers are disallowed by cluster policy"));
     }
     errors
@@ -74,22 +69,6 @@ fn validate_selinux_policy(
     let context = root.child("securityContext");
     (!allowed.contains(&policy) && known != Some(policy))
         .then(|| FieldError::not_supported(&context.child("seLinuxChangePolicy"), policy, allowed))
-}
-
-/// The rules without the gate RestartAllContainersOnContainerExits.
-fn validate_restart_rules(list: &str, container: Container<'_>, path: &Path<'_>) -> Vec<FieldError> {
-    let rules = container.restart_policy_rules();
-    if list == "initContainers" && container.restart_policy() == Some("Always") && !rules.is_empty() {
-        let why = "restartPolicyRules are not allowed for init containers with restart policy Always";
-        return vec![FieldError::forbidden(path, why)];
-    }
-    let actions = rules.iter().map(|rule| rule.action()).enumerate();
-    let gated = actions.filter(|(_, action)| *action == "RestartAllContainers");
-    gated
-        .map(|(index, action)| {
-            FieldError::not_supported(&path.index(index).child("action"), action, &["Restart"])
-        })
-        .collect()
 }
 
 fn is_host_process(spec: PodSpec<'_>, container: Container<'_>) -> bool {

@@ -157,7 +157,8 @@ impl Registry {
         self.rules.validate_object(write, &value, None, &mut errors).await?;
         let mut value = if custom { value } else { kinds::to_storage(write.resource, value) };
         let config = self.config();
-        crate::disabled_fields::drop_disabled(&config.feature_gates, write.stored(), &mut value, None);
+        let gates = config.feature_gates.gates();
+        crate::disabled_fields::drop_disabled(gates, write.stored(), &mut value, None);
         write.warn(|| validate::prepare_warnings(write.resource, &value));
         rest::prepare_create(write.ruled_by(), &mut value, &write.context());
         let extension = Extension::of(write.stored());
@@ -171,7 +172,7 @@ impl Registry {
             errors.extend(Box::pin(devices::validate_create(&self.environment, write, kind, &value)).await?);
         }
         if !custom && !write.is_own() {
-            errors.extend(validate::create(write.resource, &value));
+            errors.extend(validate::create_with(gates, write.resource, &value));
         }
         errors.extend(cluster_policy::validate(config, write.stored(), &value, None));
         errors.extend(self.rules.validate_definition(write.stored(), Part::Main, &value, None).await?);
@@ -179,7 +180,7 @@ impl Registry {
             return Err(Status::invalid(group_kind(write.stored()), name, &errors));
         }
         crate::escalation::check_parameters(&self.environment, write, &value, None).await?;
-        write.warn(|| validate::warnings(write.resource, &value));
+        write.warn(|| validate::warnings_with(gates, write.resource, &value));
         let attributes = self.attributes(write, Operation::Create, name, None);
         let charge = self.admission.validate(&attributes, &value).await?;
         if custom {

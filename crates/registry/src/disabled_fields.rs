@@ -3,8 +3,13 @@
 //! Invariant: an object that already uses a feature keeps its fields, so switching a gate off changes no stored object.
 //! Facts: the `drop...` functions of upstream's `pkg/api/*/util.go` and `pkg/registry/*/strategy.go`.
 
+use std::collections::BTreeSet;
+
 use apimachinery::Value;
+use apimachinery::gates::Gates;
 use apimachinery::kinds::Resource;
+use apimachinery::views::corev1::{Pod, PodMut, PodSpec as Spec, PodSpecMut, VolumeMount};
+use apimachinery::views::{View, ViewMut};
 
 /// Where the paths of a row begin.
 #[derive(Clone, Copy)]
@@ -18,9 +23,10 @@ pub(crate) enum Root {
 }
 
 use Root::{ClaimSpec, PodSpec, Type};
-use apiconfig::feature_gates::FeatureGates;
 
 const POD: Root = Type("core.v1.Pod");
+const DRIVER: Root = Type("storage.v1.CSIDriver");
+const ATTACHMENT: Root = Type("storage.v1.VolumeAttachment");
 const CLAIM: Root = Type("resource.v1.ResourceClaim");
 const SLICE: Root = Type("resource.v1.ResourceSlice");
 
@@ -66,7 +72,11 @@ const GATED: &[(&str, Root, &[&str])] = &[
     ),
     ("CoordinatedLeaderElection", Type("coordination.v1.Lease"), &["spec.strategy"]),
     ("CoordinatedLeaderElection", Type("coordination.v1.Lease"), &["spec.preferredHolder"]),
-    ("VolumeLimitScaling", Type("storage.v1.CSIDriver"), &["spec.preventPodSchedulingIfMissing"]),
+    ("CSIServiceAccountTokenSecrets", DRIVER, &["spec.serviceAccountTokenInSecrets"]),
+    ("MutableCSINodeAllocatableCount", DRIVER, &["spec.nodeAllocatableUpdatePeriodSeconds"]),
+    ("MutableCSINodeAllocatableCount", ATTACHMENT, &["status.attachError.errorCode"]),
+    ("MutableCSINodeAllocatableCount", ATTACHMENT, &["status.detachError.errorCode"]),
+    ("VolumeLimitScaling", DRIVER, &["spec.preventPodSchedulingIfMissing"]),
     (
         "CRDObservedGenerationTracking",
         Type("apiextensions.v1.CustomResourceDefinition"),
@@ -127,7 +137,13 @@ fn is_gated(path: &str, value: &Value) -> bool {
 }
 
 /// `new` and `old` are in the stored form; `old` is `None` for a new object.
-pub(crate) fn drop_disabled(gates: &FeatureGates, stored: &Resource, new: &mut Value, old: Option<&Value>) {
+pub(crate) fn drop_disabled(gates: &Gates, stored: &Resource, new: &mut Value, old: Option<&Value>) {
+    if let Some(root) = PodSpec.in_type(stored).filter(|_| !gates.is_on("ImageVolume"))
+        && let Some(spec) = root.iter().try_fold(&mut *new, |value, field| value.get_mut(field))
+    {
+        let old = root.iter().fold(old.unwrap_or(&Value::Null), |value, field| &value[field]);
+        drop_image_volumes(spec, Spec::of(old));
+    }
     for (gate, root, paths) in GATED {
         let Some(root) = root.in_type(stored).filter(|_| !gates.is_on(gate)) else { continue };
         let uses = |object: &Value, counts: fn(&str, &Value) -> bool| {
@@ -146,6 +162,34 @@ pub(crate) fn drop_disabled(gates: &FeatureGates, stored: &Resource, new: &mut V
             remove(start, path, &|value| is_gated(path, value));
         }
     }
+}
+
+/// `pods/resize` ignores the resources of the whole pod.
+pub(crate) fn drop_disabled_resize(gates: &Gates, new: &mut Value, old: &Value) {
+    if !gates.is_on("InPlacePodLevelResourcesVerticalScaling") {
+        PodMut::of(new).spec().resources().copy_from(Pod::of(old).spec().resources());
+    }
+}
+
+/// The whole volumes go, with their mounts.
+fn drop_image_volumes(spec: &mut Value, old: Spec<'_>) {
+    let images = |spec: Spec<'_>| -> BTreeSet<String> {
+        spec.volumes()
+            .iter()
+            .filter(|volume| volume.image().is_set())
+            .map(|volume| volume.name().to_owned())
+            .collect()
+    };
+    let names = images(Spec::of(spec));
+    if names.is_empty() || !images(old).is_empty() {
+        return;
+    }
+    let is_kept = |mount: VolumeMount<'_>| !names.contains(mount.name());
+    let mut spec = PodSpecMut::of(spec);
+    spec.volumes().retain(|volume| !volume.image().is_set());
+    spec.containers().items().for_each(|mut one| one.volume_mounts().retain(is_kept));
+    spec.init_containers().items().for_each(|mut one| one.volume_mounts().retain(is_kept));
+    spec.ephemeral_containers().items().for_each(|mut one| one.volume_mounts().retain(is_kept));
 }
 
 impl Root {
@@ -202,12 +246,12 @@ fn remove(value: &mut Value, path: &str, counts: &dyn Fn(&Value) -> bool) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::path::Path;
 
     use apiconfig::feature_gates::{Support, all};
     use apimachinery::kinds;
     use apimachinery::schema::{Kind, Schema};
+    use apimachinery::version::Release;
     use serde_json::json;
 
     use super::*;
@@ -247,8 +291,7 @@ mod tests {
 
     #[test]
     fn fields_go_unless_the_old_object_uses_the_feature() {
-        let given = ["ContainerRestartRules", "ContainerStopSignals"].map(|gate| (gate.to_owned(), false));
-        let gates = FeatureGates::new(&given.into(), &mut Vec::new());
+        let gates = Gates::without(vec!["ContainerRestartRules", "ContainerStopSignals"]);
         let pods = kinds::find("", "v1", "pods").unwrap();
         let sent = json!({"spec": {
             "containers": [{"name": "a", "restartPolicy": "Never", "lifecycle": {"stopSignal": "SIGINT"}}],
@@ -276,11 +319,12 @@ mod tests {
     #[test]
     fn the_code_reads_exactly_the_gates_that_the_table_calls_switchable() {
         let code = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-        let asked = regex::Regex::new(r#"gates\s*\.is_on\("(\w+)"\)"#).unwrap();
+        let asked = regex::Regex::new(r#"gates(?:\(\))?\s*\.is_on\("(\w+)"\)"#).unwrap();
         let mut read: BTreeSet<&str> =
             asked.captures_iter(&code).map(|found| found.extract::<1>().1[0]).collect();
         read.extend(GATED.iter().map(|(gate, _, _)| *gate));
-        let switchable = all().filter(|gate| matches!(gate.support, Support::Switch | Support::Fields));
+        let switchable =
+            all(Release::DEFAULT).filter(|gate| matches!(gate.support, Support::Switch | Support::Fields));
         assert_eq!(read, switchable.map(|gate| gate.name).collect());
     }
 }

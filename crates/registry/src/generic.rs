@@ -54,7 +54,7 @@ impl Registry {
         readers.extend(admission.readers());
         let (cacher, storage) = Cacher::open(clients, config.clone(), readers, tasks, shutdown).await?;
         let pool = BlockingPool::new(EVALUATIONS_MAX);
-        let rules = Rules::new(pool.clone());
+        let rules = Rules::new(pool.clone(), config.feature_gates.releases().min_compatible);
         let environment = Environment { config, cacher: Arc::new(cacher), authorizer, pool };
         Ok(Registry { environment, storage, admission, addresses, rules })
     }

@@ -12,8 +12,9 @@ use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use apimachinery::status::{FieldError, Status};
 use apimachinery::structural::{definition, object};
+use apimachinery::version::Release;
 use apirequest::blocking::BlockingPool;
-use cel::rules::{DefinitionRules, RuleSet};
+use cel::rules::{CompatibleRules, RuleSet};
 use parking_lot::Mutex;
 
 use crate::strategy::Extension;
@@ -32,11 +33,18 @@ pub(crate) struct Rules {
     compiled: Mutex<Vec<(Weak<Resource>, Compiled)>>,
     pool: BlockingPool,
     definition_pool: BlockingPool,
+    /// New expressions may use only what this release of Kubernetes has.
+    oldest: Release,
 }
 
 impl Rules {
-    pub(crate) fn new(pool: BlockingPool) -> Rules {
-        Rules { compiled: Mutex::default(), pool, definition_pool: BlockingPool::new(DEFINITIONS_MAX) }
+    pub(crate) fn new(pool: BlockingPool, oldest: Release) -> Rules {
+        Rules {
+            compiled: Mutex::default(),
+            pool,
+            oldest,
+            definition_pool: BlockingPool::new(DEFINITIONS_MAX),
+        }
     }
 
     /// Calls `validate` with the resource, the new and the old object. If the schema of a custom resource makes this
@@ -111,16 +119,19 @@ impl Rules {
         if extension != Extension::CustomResourceDefinition && !configures_admission {
             return Ok(Vec::new());
         }
-        let (new, old) = (new.clone(), old.cloned());
+        let (new, old, oldest) = (new.clone(), old.cloned(), self.oldest);
         if configures_admission {
             let plural = stored.plural.clone();
-            return self.pool.run(move || policies::validate_definition(&plural, &new, old.as_ref())).await;
+            return self
+                .pool
+                .run(move || policies::validate_definition(oldest, &plural, &new, old.as_ref()))
+                .await;
         }
         self.definition_pool
             .run(move || match (part, &old) {
                 (Part::Status, _) => definition::update_status(&new),
-                (_, Some(old)) => definition::update(&new, old, &DefinitionRules),
-                (_, None) => definition::create(&new, &DefinitionRules),
+                (_, Some(old)) => definition::update(&new, old, &CompatibleRules(oldest)),
+                (_, None) => definition::create(&new, &CompatibleRules(oldest)),
             })
             .await
     }

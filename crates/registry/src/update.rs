@@ -216,7 +216,11 @@ impl Registry {
         crate::escalation::check(&self.environment, write, name, &new, Some(old.value())).await?;
         let mut new = if custom { new } else { to_storage(resource, new) };
         let config = self.config();
-        crate::disabled_fields::drop_disabled(&config.feature_gates, stored, &mut new, Some(before.value()));
+        let gates = config.feature_gates.gates();
+        crate::disabled_fields::drop_disabled(gates, stored, &mut new, Some(before.value()));
+        if part == Part::Resize {
+            crate::disabled_fields::drop_disabled_resize(gates, &mut new, before.value());
+        }
         rest::prepare_update(write.ruled_by(), part, &mut new, before.value(), &write.context());
         let known = if custom { shown.value() } else { old.value() };
         let mut errors = Vec::new();
@@ -234,7 +238,9 @@ impl Registry {
                 Box::pin(devices::validate_update(&self.environment, write, kind, part, source, &new, known))
                     .await?;
         }
-        if part != Part::Main || !write.is_own() {
+        if !custom && (part != Part::Main || !write.is_own()) {
+            errors.extend(validate::update_part_with(gates, resource, part, &new, known));
+        } else if part != Part::Main || !write.is_own() {
             let validate = move |resource: &Resource, new: &Value, old: &Value| {
                 validate::update_part(resource, part, new, old)
             };
@@ -249,7 +255,7 @@ impl Registry {
             return Err(Status::invalid(group_kind(stored), name, &errors));
         }
         crate::escalation::check_parameters(&self.environment, write, &new, Some(old.value())).await?;
-        write.warn(|| validate::part_warnings(resource, part, &new, before.value()));
+        write.warn(|| validate::part_warnings_with(gates, resource, part, &new, before.value()));
         let charge = self.admission.validate(&attributes, &new).await?;
         if custom {
             new = conversion::to_stored(self.cacher().webhooks(), resource, new).await?;

@@ -77,7 +77,8 @@ impl Session {
         };
         let began = Instant::now();
         let (ours, lines) = loop {
-            let ours = self.server.send(case, body.as_ref()).await?;
+            let mut ours = self.server.send(case, body.as_ref()).await?;
+            remove_own_group(&mut ours.body);
             let lines = self.comparer.differences(&ours, &real);
             if lines.is_empty() || !case.wait || began.elapsed() > self.patience {
                 break (ours, lines);
@@ -98,5 +99,18 @@ impl Session {
             self.reference = body.clone();
         }
         Ok(Answer { code: case.code, body, warnings: case.warnings.clone() })
+    }
+}
+
+/// Kubernetes does not have the API group of our scheduler's decisions.
+fn remove_own_group(body: &mut Value) {
+    const OWN: &str = "scheduling.binnacle.dev";
+    let field = match body["kind"].as_str() {
+        Some("APIGroupList") => "groups",
+        Some("APIGroupDiscoveryList") => "items",
+        _ => return,
+    };
+    if let Some(groups) = body[field].as_array_mut() {
+        groups.retain(|group| group["name"] != OWN && group["metadata"]["name"] != OWN);
     }
 }

@@ -149,13 +149,13 @@ impl PodSecurity {
             annotate("enforce-policy", &policy.enforce.to_string());
         }
         let would = |standard: Standard| {
-            let found = describe(standard, template)?;
+            let found = describe(attributes, standard, template)?;
             Some(format!("would violate PodSecurity \"{standard}\": {found}"))
         };
         if let Some(found) = would(policy.audit) {
             annotate("audit-violations", &found);
         }
-        if let Some(found) = describe(policy.enforce, template).filter(|_| is_pod) {
+        if let Some(found) = describe(attributes, policy.enforce, template).filter(|_| is_pod) {
             let enforced = policy.enforce;
             return Err(attributes.forbidden(format_args!("violates PodSecurity \"{enforced}\": {found}")));
         }
@@ -196,7 +196,7 @@ impl PodSecurity {
         }
         if changes {
             let pods = attributes.cacher().consistent(PODS.v1(), attributes.deadline).await?;
-            for warning in self.evaluate_existing_pods(&pods, attributes.name, policy.enforce).await {
+            for warning in self.evaluate_existing_pods(&pods, attributes, policy.enforce).await {
                 attributes.warn(warning);
             }
         }
@@ -207,9 +207,10 @@ impl PodSecurity {
     async fn evaluate_existing_pods(
         &self,
         pods: &Snapshot,
-        namespace: &str,
+        attributes: &Attributes<'_>,
         standard: Standard,
     ) -> Vec<String> {
+        let (namespace, effective) = (attributes.name, emulated(attributes, standard));
         let (mut first, mut alike, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (_, pod) in pods.records(namespace, None) {
             // Reads two fields of thousands of pods; their trees are created one by one below.
@@ -235,7 +236,7 @@ impl PodSecurity {
             if index % PODS_AT_ONCE == PODS_AT_ONCE - 1 {
                 tokio::task::yield_now().await;
             }
-            let what: Vec<&str> = violations(standard, PodTemplateSpec::of(pod.value()))
+            let what: Vec<&str> = violations(effective, PodTemplateSpec::of(pod.value()))
                 .iter()
                 .map(|found| found.what)
                 .collect();
@@ -288,9 +289,15 @@ fn exemptions(
     Ok(names)
 }
 
+/// The checks of later releases than the emulated one do not exist.
+fn emulated(attributes: &Attributes<'_>, standard: Standard) -> Standard {
+    let release = attributes.environment.config.feature_gates.releases().emulated;
+    Standard { version: std::cmp::min(standard.version, Version(release.0)), ..standard }
+}
+
 /// All violations as one text; `None` if there are none.
-fn describe(standard: Standard, pod: PodTemplateSpec<'_>) -> Option<String> {
-    let found = violations(standard, pod).into_iter();
+fn describe(attributes: &Attributes<'_>, standard: Standard, pod: PodTemplateSpec<'_>) -> Option<String> {
+    let found = violations(emulated(attributes, standard), pod).into_iter();
     let found: Vec<String> = found.map(|found| format!("{} ({})", found.what, found.detail)).collect();
     (!found.is_empty()).then(|| found.join(", "))
 }

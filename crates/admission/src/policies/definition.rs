@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use apimachinery::status::{FieldError, Path};
+use apimachinery::version::Release;
 use apimachinery::views::admissionregistrationv1::{
     MatchCondition, MutatingAdmissionPolicy, ValidatingWebhookConfiguration,
 };
@@ -27,12 +28,13 @@ pub fn may_have_expressions(stored: &Resource) -> bool {
 }
 
 /// Errors of an object. Expressions that an update does not change are not checked again.
-pub fn validate(plural: &str, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+pub fn validate(oldest: Release, plural: &str, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let id = ResourceId { group: GROUP, plural };
     match id {
         MUTATING_WEBHOOKS | VALIDATING_WEBHOOKS => {
-            let (root, variables) = (Path::new("webhooks"), Variables::new(false).for_new_expressions());
+            let (root, variables) =
+                (Path::new("webhooks"), Variables::new(false).for_new_expressions().compatible_with(oldest));
             // A mutating webhook has all fields of a validating one.
             let webhooks = |object| ValidatingWebhookConfiguration::of(object).webhooks();
             for (index, webhook) in webhooks(new).iter().enumerate() {
@@ -47,7 +49,7 @@ pub fn validate(plural: &str, new: &Value, old: Option<&Value>) -> Vec<FieldErro
         MUTATING_POLICIES | VALIDATING_POLICIES
             if old.is_none_or(|old| common_spec(old).json() != common_spec(new).json()) =>
         {
-            policy(new, old, &mut errors);
+            policy(oldest, new, old, &mut errors);
         }
         _ => {}
     }
@@ -85,9 +87,10 @@ fn conditions(
     }
 }
 
-fn policy(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
+fn policy(oldest: Release, new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
     let (root, spec) = (Path::new("spec"), common_spec(new));
-    let mut variables = Variables::new(spec.param_kind().is_set()).for_new_expressions();
+    let mut variables =
+        Variables::new(spec.param_kind().is_set()).for_new_expressions().compatible_with(oldest);
     let has_same_conditions = old.map(common_spec).is_some_and(|old| {
         old.param_kind().json() == spec.param_kind().json()
             && old.match_conditions().json() == spec.match_conditions().json()

@@ -31,13 +31,24 @@ pub(crate) fn of(text: &str) -> Option<IpAddr> {
     parse(text).map(|(address, _)| address)
 }
 
+/// Whether fields that are older than the strict rules must keep to them.
+fn is_strict(at: &Cursor<'_>) -> bool {
+    at.gates().is_on("StrictIPCIDRValidation")
+}
+
 /// Requires a valid address.
 pub(crate) fn address(at: &Cursor<'_>) -> Option<IpAddr> {
+    checked_address(at, is_strict(at))
+}
+
+fn checked_address(at: &Cursor<'_>, is_strict: bool) -> Option<IpAddr> {
     let Some((address, zeros)) = parse(at.text()) else {
         at.invalid_as(at.text(), NO_ADDRESS);
         return None;
     };
-    if zeros {
+    if !is_strict {
+        return Some(address.to_canonical());
+    } else if zeros {
         at.invalid("must not have leading 0s");
     } else if is_mapped(address) {
         at.invalid("must not be an IPv4-mapped IPv6 address");
@@ -49,7 +60,7 @@ pub(crate) fn address(at: &Cursor<'_>) -> Option<IpAddr> {
 
 /// Requires a valid address in its shortest notation.
 pub(crate) fn canonical_address(at: &Cursor<'_>) -> Option<IpAddr> {
-    let address = address(at)?;
+    let address = checked_address(at, true)?;
     let canonical = address.to_string();
     if canonical != at.text() {
         at.invalid(format!("must be in canonical form ({canonical:?})"));
@@ -97,6 +108,14 @@ impl Range {
         Some((Range { first, bits }, address, zeros))
     }
 
+    /// An IPv4-mapped range as one of IPv4.
+    fn unmapped(self) -> Range {
+        match is_mapped(self.first) {
+            true => Range { first: self.first.to_canonical(), bits: self.bits.saturating_sub(96) },
+            false => self,
+        }
+    }
+
     pub(crate) fn contains(self, address: IpAddr) -> bool {
         self.first.is_ipv4() == address.is_ipv4() && masked(address, self.bits) == Some(self.first)
     }
@@ -118,11 +137,22 @@ fn masked(address: IpAddr, bits: u32) -> Option<IpAddr> {
 
 /// Requires a valid range. `text` may be a part of the value.
 pub(crate) fn range_in(at: &Cursor<'_>, text: &str) -> Option<Range> {
+    checked_range(at, text, is_strict(at))
+}
+
+/// For a field that has the strict rules whatever the gate says.
+pub(crate) fn strict_range(at: &Cursor<'_>) -> Option<Range> {
+    checked_range(at, at.text(), true)
+}
+
+fn checked_range(at: &Cursor<'_>, text: &str, is_strict: bool) -> Option<Range> {
     let Some((range, address, zeros)) = Range::parse(text) else {
         at.invalid_as(text, NO_RANGE);
         return None;
     };
-    let why = if zeros {
+    let why = if !is_strict {
+        return Some(range.unmapped());
+    } else if zeros {
         "must not have leading 0s in IP or prefix length"
     } else if is_mapped(address) {
         "must not have an IPv4-mapped IPv6 address"
@@ -141,7 +171,7 @@ pub(crate) fn range(at: &Cursor<'_>) -> Option<Range> {
 
 /// The range in the text, even if the API would refuse its notation.
 pub(crate) fn range_of(text: &str) -> Option<Range> {
-    Range::parse(text).map(|(range, ..)| range)
+    Range::parse(text).map(|(range, ..)| range.unmapped())
 }
 
 /// Requires an address with the length of its network's prefix, in the shortest notation.
@@ -176,9 +206,19 @@ pub(crate) fn warn_of_address(at: &Cursor<'_>) {
 
 /// The same for a range.
 pub(crate) fn warn_of_range(at: &Cursor<'_>) {
-    let Some((Range { first: first @ IpAddr::V6(_), bits }, ..)) = Range::parse(at.text()) else { return };
-    let (given, canonical) = (at.text(), format!("{first}/{bits}"));
-    if canonical != given {
+    let given = at.text();
+    let Some((range, address, zeros)) = Range::parse(given) else { return };
+    let Range { first, bits } = range.unmapped();
+    let canonical = format!("{first}/{bits}");
+    if address != range.first {
+        let single = format!("{}/{}", address.to_canonical(), if first.is_ipv4() { 32 } else { 128 });
+        at.warn(format!(
+            "CIDR value {given:?} is ambiguous in this context (should be {canonical:?} or {single:?}?)"
+        ));
+    }
+    if zeros || is_mapped(address) {
+        at.warn(format!("non-standard CIDR value {given:?} is invalid: use {canonical:?}"));
+    } else if address == range.first && canonical != given {
         at.warn(format!("IPv6 CIDR value {given:?} should be in RFC 5952 canonical format ({canonical:?})"));
     }
 }

@@ -12,17 +12,26 @@ use std::slice;
 
 use super::read::{self, Item, List, Map, NULL, Quantity, View};
 use crate::Value;
+use crate::gates::{ALL_ON, Gates};
 use crate::status::FieldError;
 
 /// Runs `rules` on an object and returns their errors in order.
 pub(crate) fn collect_errors(object: &Value, rules: impl FnOnce(Cursor<'_>)) -> Vec<FieldError> {
-    let validation = Validation::default();
+    collect_errors_with(&ALL_ON, object, rules)
+}
+
+pub(crate) fn collect_errors_with(
+    gates: &Gates,
+    object: &Value,
+    rules: impl FnOnce(Cursor<'_>),
+) -> Vec<FieldError> {
+    let validation = Validation { gates, errors: RefCell::default(), paths: RefCell::default() };
     rules(Cursor { value: object, step: Step::Root, parent: 0, validation: &validation });
     validation.errors.into_inner()
 }
 
-#[derive(Default)]
-struct Validation {
+struct Validation<'a> {
+    gates: &'a Gates,
     errors: RefCell<Vec<FieldError>>,
     paths: RefCell<Vec<StoredPath>>,
 }
@@ -45,7 +54,7 @@ enum Step<'a> {
     Key(&'a str),
 }
 
-impl Validation {
+impl Validation<'_> {
     fn path_text(&self, parent: usize, step: Step<'_>) -> String {
         let start = || match &self.paths.borrow()[parent] {
             StoredPath::Step { parent, step } => self.path_text(*parent, *step),
@@ -70,7 +79,7 @@ pub(crate) struct Cursor<'a> {
     step: Step<'a>,
     /// Index in `validation.paths`
     parent: usize,
-    validation: &'a Validation,
+    validation: &'a Validation<'a>,
 }
 
 impl<'a> Cursor<'a> {
@@ -80,6 +89,10 @@ impl<'a> Cursor<'a> {
 
     pub(crate) fn json(&self) -> &'a Value {
         self.value
+    }
+
+    pub(crate) fn gates(&self) -> &'a Gates {
+        self.validation.gates
     }
 
     /// Another value with the same path.

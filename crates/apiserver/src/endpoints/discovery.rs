@@ -117,7 +117,11 @@ fn text(value: &Value) -> Vec<u8> {
 
 fn version_document(server: &ApiServer, catalog: &Catalog, group: &str, version: &str) -> Arc<Document> {
     let key = Key::Version(group.to_owned(), version.to_owned());
-    server.documents().discovery.get(catalog, key, || text(&documents::resources(catalog, group, version)))
+    let with_hashes = server.config().feature_gates.is_on("StorageVersionHash");
+    server
+        .documents()
+        .discovery
+        .get(catalog, key, || text(&documents::resources(catalog, group, version, with_hashes)))
 }
 
 fn is_built_in(catalog: &Catalog, group: &str) -> bool {

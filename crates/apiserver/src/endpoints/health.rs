@@ -1,33 +1,83 @@
 //! `/healthz`, `/livez`, `/readyz`: the checks, `?verbose`, `?exclude=`, and one path per check.
 //!
 //! Invariant: the response names each failed check; the reason is only in the log.
+//! The names are kube-apiserver's. One of its hooks that has nothing like it in this server has no check.
 //! Not here: the store's own health endpoints.
 
-use apimachinery::status::Status;
+use std::collections::BTreeSet;
+
+use apimachinery::status::{Status, quote};
 use apirequest::info::query_pairs;
 use apirequest::{Body, response};
 use auth::authz::Authorized;
 use http::{Response, StatusCode};
+use supervise::Failure;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::ApiServer;
 use crate::lifecycle::Phase;
+use crate::start::{
+    ADDRESS_REPAIR, API_SERVICES, CRDS, FLOW_CONTROL, OWN_SERVICE, PUBLISHED_CAS, TOKEN_USES,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Check {
-    Ping,
-    Log,
+    /// The response itself shows that the server runs.
+    Answers,
     Store,
     StoreReadiness,
     FeedSynced,
-    DefaultObjects,
+    /// The caches are filled, and the default namespaces, roles and Service exist.
+    Started,
+    /// The same, unless the gate WatchCacheInitializationPostStartHook removes the check.
+    CachesFilled,
+    /// This task was started. For `/readyz` it must not wait for a restart either.
+    Controller(&'static str),
+    /// The APIServices, PriorityClasses, FlowSchemas and ServiceCIDR of the system were written.
+    SystemObjects,
     Shutdown,
 }
+
+const CHECKS: &[(&str, Check)] = &[
+    ("ping", Check::Answers),
+    ("log", Check::Answers),
+    ("etcd", Check::Store),
+    ("etcd-readiness", Check::StoreReadiness),
+    ("informer-sync", Check::FeedSynced),
+    ("poststarthook/start-apiserver-admission-initializer", Check::Started),
+    ("poststarthook/generic-apiserver-start-informers", Check::Started),
+    ("poststarthook/priority-and-fairness-config-consumer", Check::Controller(FLOW_CONTROL)),
+    ("poststarthook/priority-and-fairness-filter", Check::Started),
+    ("poststarthook/start-apiextensions-informers", Check::Started),
+    ("poststarthook/start-apiextensions-controllers", Check::Controller(CRDS)),
+    ("poststarthook/crd-informer-synced", Check::Started),
+    ("poststarthook/start-system-namespaces-controller", Check::Started),
+    ("poststarthook/start-cluster-authentication-info-controller", Check::Controller(PUBLISHED_CAS)),
+    ("poststarthook/storage-readiness", Check::CachesFilled),
+    ("poststarthook/start-legacy-token-tracking-controller", Check::Controller(TOKEN_USES)),
+    ("poststarthook/start-service-ip-repair-controllers", Check::Controller(ADDRESS_REPAIR)),
+    ("poststarthook/rbac/bootstrap-roles", Check::Started),
+    ("poststarthook/scheduling/bootstrap-system-priority-classes", Check::SystemObjects),
+    ("poststarthook/priority-and-fairness-config-producer", Check::SystemObjects),
+    ("poststarthook/bootstrap-controller", Check::Controller(OWN_SERVICE)),
+    ("poststarthook/start-kubernetes-service-cidr-controller", Check::SystemObjects),
+    ("poststarthook/start-kube-aggregator-informers", Check::Started),
+    ("poststarthook/apiservice-status-local-available-controller", Check::Controller(API_SERVICES)),
+    ("poststarthook/apiservice-status-remote-available-controller", Check::Controller(API_SERVICES)),
+    ("poststarthook/apiservice-registration-controller", Check::Controller(API_SERVICES)),
+    ("poststarthook/apiservice-discovery-controller", Check::Controller(API_SERVICES)),
+    ("poststarthook/kube-apiserver-autoregistration", Check::SystemObjects),
+    ("autoregister-completion", Check::SystemObjects),
+    ("poststarthook/apiservice-openapi-controller", Check::Controller(API_SERVICES)),
+    ("poststarthook/apiservice-openapiv3-controller", Check::Controller(API_SERVICES)),
+    ("shutdown", Check::Shutdown),
+];
 
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error(transparent)]
-    Task(#[from] supervise::Failure),
+    Task(#[from] Failure),
     #[error(transparent)]
     Feed(#[from] storage::feed::Interrupted),
     #[error(transparent)]
@@ -40,58 +90,38 @@ enum CheckError {
     Stopping,
 }
 
-impl Check {
-    fn name(self) -> &'static str {
-        match self {
-            Check::Ping => "ping",
-            Check::Log => "log",
-            Check::Store => "etcd",
-            Check::StoreReadiness => "etcd-readiness",
-            Check::FeedSynced => "informer-sync",
-            Check::DefaultObjects => "poststarthook/rbac/bootstrap-roles",
-            Check::Shutdown => "shutdown",
-        }
-    }
-}
-
-const HEALTHZ: &[Check] = &[Check::Ping, Check::Log, Check::Store, Check::DefaultObjects];
-const LIVEZ: &[Check] = HEALTHZ;
-const READYZ: &[Check] = &[
-    Check::Ping,
-    Check::Log,
-    Check::Store,
-    Check::StoreReadiness,
-    Check::FeedSynced,
-    Check::DefaultObjects,
-    Check::Shutdown,
-];
-
 /// Answers `/healthz`, `/livez`, `/readyz` and `/<endpoint>/<check>`; `None` for any other path.
 pub(crate) async fn serve(
     server: &ApiServer,
     request: &Authorized,
 ) -> Option<Result<Response<Body>, Status>> {
     let (endpoint, check) = split(&request.info().path)?;
-    let checks = checks_of(endpoint)?;
+    let mut checks = checks_of(endpoint)?;
+    if !server.config().feature_gates.is_on("WatchCacheInitializationPostStartHook") {
+        checks.retain(|(_, check)| *check != Check::CachesFilled);
+    }
     if !check.is_empty() {
-        let check = checks.iter().find(|known| known.name() == check)?;
-        return Some(Ok(match run(server, *check).await {
+        let (name, check) = checks.into_iter().find(|(name, _)| *name == check)?;
+        return Some(Ok(match run(server, endpoint, check, Instant::now()).await {
             Ok(()) => response::text(StatusCode::OK, "ok"),
             Err(why) => {
-                warn!(check = check.name(), %why, "health check failed");
+                warn!(check = name, %why, "health check failed");
                 response::text(StatusCode::INTERNAL_SERVER_ERROR, format!("internal server error: {why}\n"))
             }
         }));
     }
     let query = request.parts().uri.query().unwrap_or("");
-    Some(Ok(all(server, endpoint, checks, query).await))
+    Some(Ok(all(server, endpoint, &checks, query).await))
 }
 
-fn checks_of(endpoint: &str) -> Option<&'static [Check]> {
+fn checks_of(endpoint: &str) -> Option<Vec<(&'static str, Check)>> {
+    let is_of_readiness =
+        |check| matches!(check, Check::StoreReadiness | Check::FeedSynced | Check::Shutdown);
     match endpoint {
-        "healthz" => Some(HEALTHZ),
-        "livez" => Some(LIVEZ),
-        "readyz" => Some(READYZ),
+        "healthz" | "livez" => {
+            Some(CHECKS.iter().copied().filter(|(_, check)| !is_of_readiness(*check)).collect())
+        }
+        "readyz" => Some(CHECKS.to_vec()),
         _ => None,
     }
 }
@@ -100,9 +130,9 @@ fn checks_of(endpoint: &str) -> Option<&'static [Check]> {
 pub(crate) fn before_start(path: &str) -> Option<Response<Body>> {
     let (endpoint, wanted) = split(path)?;
     let checks = checks_of(endpoint)?;
-    let passes = |check: &Check| matches!(check, Check::Ping | Check::Log | Check::Shutdown);
+    let passes = |check: &Check| matches!(check, Check::Answers | Check::Shutdown);
     if !wanted.is_empty() {
-        let check = checks.iter().find(|known| known.name() == wanted)?;
+        let (_, check) = checks.iter().find(|(name, _)| *name == wanted)?;
         return Some(match passes(check) {
             true => response::text(StatusCode::OK, "ok"),
             false => {
@@ -111,9 +141,9 @@ pub(crate) fn before_start(path: &str) -> Option<Response<Body>> {
             }
         });
     }
-    let line = |check: &Check| match passes(check) {
-        true => format!("[+]{} ok\n", check.name()),
-        false => format!("[-]{} failed: reason withheld\n", check.name()),
+    let line = |(name, check): &(&str, Check)| match passes(check) {
+        true => format!("[+]{name} ok\n"),
+        false => format!("[-]{name} failed: reason withheld\n"),
     };
     let lines: String = checks.iter().map(line).collect();
     Some(response::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{lines}{endpoint} check failed\n")))
@@ -124,20 +154,18 @@ fn split(path: &str) -> Option<(&str, &str)> {
     Some(path.split_once('/').unwrap_or((path, "")))
 }
 
-async fn all(server: &ApiServer, endpoint: &str, checks: &[Check], query: &str) -> Response<Body> {
+async fn all(server: &ApiServer, endpoint: &str, checks: &[(&str, Check)], query: &str) -> Response<Body> {
     let verbose = query_pairs(query).any(|(name, _)| name == "verbose");
-    let mut excluded: Vec<String> =
+    let mut excluded: BTreeSet<String> =
         query_pairs(query).filter(|(name, _)| name == "exclude").map(|(_, value)| value).collect();
     let mut lines = String::new();
-    let mut failed = Vec::new();
-    for check in checks {
-        let name = check.name();
-        if let Some(index) = excluded.iter().position(|other| other == name) {
-            excluded.swap_remove(index);
+    let (began, mut failed) = (Instant::now(), Vec::new());
+    for &(name, check) in checks {
+        if excluded.remove(name) {
             lines.push_str(&format!("[+]{name} excluded: ok\n"));
             continue;
         }
-        match run(server, *check).await {
+        match run(server, endpoint, check, began).await {
             Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
             Err(why) => {
                 warn!(check = name, %why, "health check failed");
@@ -147,7 +175,7 @@ async fn all(server: &ApiServer, endpoint: &str, checks: &[Check], query: &str) 
         }
     }
     if !excluded.is_empty() {
-        let names: Vec<String> = excluded.iter().map(|name| format!("{name:?}")).collect();
+        let names: Vec<String> = excluded.iter().map(|name| quote(name)).collect();
         lines.push_str(&format!(
             "warn: some health checks cannot be excluded: no matches for {}\n",
             names.join(",")
@@ -163,20 +191,34 @@ async fn all(server: &ApiServer, endpoint: &str, checks: &[Check], query: &str) 
     }
 }
 
-async fn run(server: &ApiServer, check: Check) -> Result<(), CheckError> {
-    let phase = server.health().phase();
+async fn run(server: &ApiServer, endpoint: &str, check: Check, began: Instant) -> Result<(), CheckError> {
+    let (phase, config) = (server.health().phase(), server.config());
     match check {
-        // The response itself shows that these are fine.
-        Check::Ping | Check::Log => Ok(()),
         Check::FeedSynced => {
             server.tasks().check()?;
             server.cacher().check_feeds()?;
             Ok(server.cacher().check_configuration()?)
         }
-        Check::Store => Ok(server.cacher().healthy(server.config().etcd_health_timeout).await?),
-        Check::StoreReadiness => Ok(server.cacher().healthy(server.config().etcd_readiness_timeout).await?),
-        Check::DefaultObjects if phase == Phase::Starting => Err(CheckError::Starting),
+        Check::Store => Ok(server.cacher().healthy(config.etcd_health_timeout).await?),
+        Check::StoreReadiness => Ok(server.cacher().healthy(config.etcd_readiness_timeout).await?),
+        Check::Started | Check::CachesFilled | Check::Controller(_) if phase == Phase::Starting => {
+            Err(CheckError::Starting)
+        }
+        // A restart of the whole server would not help a task that panics.
+        Check::Controller(name) if endpoint == "readyz" => match server.tasks().check() {
+            Err(failure @ (Failure::Panicked { task, .. } | Failure::Ended { task })) if task == name => {
+                Err(failure.into())
+            }
+            _ => Ok(()),
+        },
+        // They are written right after the start, and a client that asks meanwhile should not have to ask again.
+        Check::SystemObjects => {
+            let written = tokio::time::timeout_at(began + config.etcd_health_timeout, server.described());
+            written.await.map_err(|_| CheckError::Starting)
+        }
         Check::Shutdown if phase == Phase::Stopping => Err(CheckError::Stopping),
-        Check::DefaultObjects | Check::Shutdown => Ok(()),
+        Check::Answers | Check::Started | Check::CachesFilled | Check::Controller(_) | Check::Shutdown => {
+            Ok(())
+        }
     }
 }

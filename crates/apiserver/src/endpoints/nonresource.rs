@@ -44,7 +44,9 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
     let parts: Vec<&str> = if trimmed.is_empty() { Vec::new() } else { trimmed.split('/').collect() };
     match parts.as_slice() {
         [] => Ok(response::json(StatusCode::OK, &root(request.catalog()))),
-        ["version"] => Ok(response::json(StatusCode::OK, &version::info())),
+        ["version"] => {
+            Ok(response::json(StatusCode::OK, &version::info(server.config().feature_gates.releases())))
+        }
         ["metrics"] => Ok(metrics(server)),
         ["healthz" | "livez" | "readyz", ..] => {
             health::serve(server, &request).await.unwrap_or_else(|| Ok(response::page_not_found()))

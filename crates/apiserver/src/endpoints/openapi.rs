@@ -35,6 +35,7 @@ pub(crate) async fn serve(
     rest: &[&str],
 ) -> Result<Response<Body>, Status> {
     let (headers, catalog) = (&request.parts().headers, request.catalog());
+    let release = server.config().feature_gates.releases().emulated.to_string();
     match rest {
         ["v2"] => {
             let (encoding, content_type) = negotiate(headers, V2_PROTOBUF)?;
@@ -42,7 +43,7 @@ pub(crate) async fn serve(
             let path = format!("{VERSION_2}{}", others.hash());
             server.documents().openapi.retain(|(known, _)| !known.starts_with(VERSION_2) || *known == path);
             let make = move |catalog: &Catalog| {
-                let mut document = version_2::document(catalog);
+                let mut document = version_2::document(catalog, &release);
                 others.merge_into(&mut document);
                 match encoding {
                     Encoding::Json => document.to_string().into_bytes(),
@@ -74,7 +75,7 @@ pub(crate) async fn serve(
             let hash = hash_of(catalog, group, version);
             let (group, version) = (group.to_owned(), version.to_owned());
             let make = move |catalog: &Catalog| {
-                let document = document(catalog, &group, &version);
+                let document = document(catalog, &group, &version, &release);
                 match encoding {
                     Encoding::Json => document.to_string().into_bytes(),
                     Encoding::Protobuf => protobuf::version_3(&document),

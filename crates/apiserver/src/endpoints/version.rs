@@ -2,18 +2,19 @@
 //!
 //! Not here: the numbers (`apimachinery::version`).
 
+use apiconfig::Releases;
 use apimachinery::version::{MAJOR, MINOR, git_version};
 use serde_json::json;
 
 /// The `version.Info` object.
-pub(crate) fn info() -> serde_json::Value {
+pub(crate) fn info(releases: Releases) -> serde_json::Value {
     json!({
         "major": MAJOR.to_string(),
         "minor": MINOR.to_string(),
         "emulationMajor": MAJOR.to_string(),
-        "emulationMinor": MINOR.to_string(),
+        "emulationMinor": releases.emulated.0.to_string(),
         "minCompatibilityMajor": MAJOR.to_string(),
-        "minCompatibilityMinor": (MINOR - 1).to_string(),
+        "minCompatibilityMinor": releases.min_compatible.0.to_string(),
         "gitVersion": format!("{}+binnacle-{}", git_version(), env!("CARGO_PKG_VERSION")),
         "gitCommit": "",
         "gitTreeState": "clean",
@@ -37,7 +38,7 @@ fn platform() -> &'static str {
 mod tests {
     #[test]
     fn the_git_version_parses_as_semver_with_build_metadata() {
-        let info = super::info();
+        let info = super::info(apiconfig::Releases::default());
         let text = info["gitVersion"].as_str().unwrap();
         let (release, build) = text.strip_prefix('v').unwrap().split_once('+').unwrap();
         assert_eq!(release, "1.36.0");

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use apiconfig::{Config, ConfigError, FeatureGates, RuntimeConfig};
 use registry::strategy::addresses::HOST_BITS_MAX;
 
+use super::emulation::EmulationFlags;
 use super::{GoBool, invalid};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -19,6 +20,8 @@ pub(super) struct ApiFlags {
     /// GATE=true|false: switches features; AllAlpha and AllBeta stand for all gates of the stage
     #[arg(long, value_delimiter = ',')]
     feature_gates: Vec<String>,
+    #[command(flatten)]
+    emulation: EmulationFlags,
     /// How long pods tolerate a node that is not ready, unless they say otherwise
     #[arg(long, default_value_t = 300)]
     default_not_ready_toleration_seconds: i64,
@@ -54,6 +57,9 @@ impl ApiFlags {
     /// `config` with the settings of these flags.
     pub(super) fn apply(self, config: Config, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
         let runtime_config = switches("runtime-config", &self.runtime_config, Some(true))?;
+        let releases = self.emulation.releases()?;
+        let runtime_config = RuntimeConfig::new(&runtime_config, warnings)
+            .and_then(|given| given.emulating(releases.emulated, self.emulation.forward_compatibility()));
         let (low, high) = port_range(&self.service_node_port_range)?;
         let node_port = Some(self.kubernetes_service_node_port).filter(|port| *port != 0);
         if let Some(port) = node_port.filter(|port| !(low..=high).contains(port)) {
@@ -62,8 +68,9 @@ impl ApiFlags {
         }
         let config = Config {
             allow_privileged: self.allow_privileged.0,
-            runtime_config: RuntimeConfig::new(&runtime_config, warnings).map_err(ConfigError::Usage)?,
-            feature_gates: FeatureGates::new(
+            runtime_config: runtime_config.map_err(ConfigError::Usage)?,
+            feature_gates: FeatureGates::of(
+                releases,
                 &switches("feature-gates", &self.feature_gates, None)?,
                 warnings,
             ),

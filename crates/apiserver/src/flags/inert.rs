@@ -28,7 +28,6 @@ const AUDIT_QUEUE: &str = "audit events are written to the log within 10 ms, wit
 const ELECTION: &str = "there is no coordinated leader election";
 const IDENTITY: &str = "the server holds no identity Lease";
 const LOG: &str = "each line of the log is written to standard error at once";
-const ONE_VERSION: &str = "the server serves the API of its own version only";
 const PEERS: &str = "requests are not passed on to other API servers";
 const PROFILES: &str = "there are no profiles of Go's runtime, and /debug/pprof is not served";
 const STORE_METRICS: &str = "the store is not polled for metrics; it serves its own";
@@ -62,8 +61,6 @@ const ROWS: &[(&str, Same, &str)] = &[
         NONE,
         "the server chooses how many objects of a collection it deletes at once",
     ),
-    ("emulated-version", Values(&["1.36", "kube=1.36"]), ONE_VERSION),
-    ("emulation-forward-compatible", AnySwitch, ONE_VERSION),
     (
         "enable-aggregator-routing",
         Switch(true),
@@ -85,13 +82,11 @@ const ROWS: &[(&str, Same, &str)] = &[
     ("log-text-info-buffer-size", ZERO, LOG),
     ("log-text-split-stream", Switch(false), LOG),
     ("logtostderr", Switch(true), LOG),
-    ("min-compatibility-version", Values(&["1.35", "kube=1.35"]), ONE_VERSION),
     ("peer-advertise-ip", NONE, PEERS),
     ("peer-advertise-port", NONE, PEERS),
     ("peer-ca-file", NONE, PEERS),
     ("permit-address-sharing", AnySwitch, "SO_REUSEADDR is always set, as Go's listeners set it"),
     ("profiling", Switch(false), PROFILES),
-    ("runtime-config-emulation-forward-compatible", AnySwitch, ONE_VERSION),
     ("show-hidden-metrics-for-version", Any, "no metric is hidden"),
     ("shutdown-watch-termination-grace-period", ZERO, "all watches end at once when the server stops"),
     ("storage-backend", Values(&["etcd3"]), "the store is reached by etcd's v3 protocol"),

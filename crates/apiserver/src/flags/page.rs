@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use apiconfig::feature_gates::{self, Support};
+use apiconfig::feature_gates::{self, Gate, Support};
+use apimachinery::version::Release;
 use clap::CommandFactory;
 
 use super::{Flags, inert};
@@ -52,21 +53,43 @@ fn gates() -> String {
     let mut text = "## Feature gates
 
 A gate that is off removes its fields from objects that are written, unless the stored object has them already. Gates that
-Kubernetes has locked keep their value, and gates that only other components read change nothing; neither kind is listed.
+Kubernetes has locked in every release that can be [emulated](compatibility.md#older-releases-of-kubernetes) keep their value, and
+gates that only other components read change nothing; neither kind is listed.
 
 | gate | default in Kubernetes | default here | honoured |
 |---|---|---|---|
 "
     .to_owned();
-    for gate in feature_gates::all() {
+    let releases = (Release::OLDEST_EMULATED.0..=Release::DEFAULT.0).map(Release);
+    let tables: Vec<(Release, Vec<Gate>)> =
+        releases.map(|each| (each, feature_gates::all(each).collect())).collect();
+    for (index, gate) in feature_gates::all(Release::DEFAULT).enumerate() {
+        // The value in the newest release, and since when it holds.
+        let since = |value: fn(&Gate) -> bool| {
+            let same = tables.iter().rev().take_while(|(_, gates)| value(&gates[index]) == value(&gate));
+            match same.last() {
+                Some((release, _)) if *release > Release::OLDEST_EMULATED => format!(" from {release}"),
+                _ => String::new(),
+            }
+        };
+        let locked = since(|gate| gate.is_locked);
         let honoured = match gate.support {
+            _ if gate.is_locked && locked.is_empty() => continue,
+            Support::Switch if gate.is_locked => format!("both values; locked{locked}"),
             Support::Switch => "both values".to_owned(),
             Support::Fields => "false; true only stores the fields".to_owned(),
             Support::Fixed => format!("{} only", gate.default),
-            Support::Locked | Support::Other => continue,
+            Support::Other => continue,
         };
-        writeln!(text, "| `{}` | {} | {} | {honoured} |", gate.name, gate.upstream_default, gate.default)
-            .unwrap();
+        let upstream = format!("{}{}", gate.upstream_default, since(|gate| gate.upstream_default));
+        writeln!(
+            text,
+            "| `{}` | {upstream} | {}{} | {honoured} |",
+            gate.name,
+            gate.default,
+            since(|gate| gate.default)
+        )
+        .unwrap();
     }
     text
 }

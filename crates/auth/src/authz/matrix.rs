@@ -47,7 +47,7 @@ fn callers() -> Vec<User> {
 
 fn authorizer() -> Authorizer {
     let authorizer = Authorizer::new(&Config::default(), apirequest::metrics::Metrics::default()).unwrap();
-    for object in policy::objects() {
+    for object in policy::objects(&Default::default()) {
         authorizer.index.set(object.plural, object.namespace, object.name, Some(&object.value));
     }
     for role in ["view", "edit", "admin"] {

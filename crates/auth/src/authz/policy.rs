@@ -4,8 +4,10 @@
 //! is the core group; `read` and `write` stand for the usual verbs. `+view` behind a role's name is the label that
 //! makes `view` aggregate it; `<view` says that the role aggregates what carries that label. `policy/bindings.txt`
 //! names role and subjects. Facts: plugin/pkg/auth/authorizer/rbac/bootstrappolicy of 1.36. Roles named `binnacle:` are
-//! ours. Not here: writing them to the store (`crates/apiserver`).
+//! ours. A line that ends with `if GATE` needs that feature gate.
+//! Not here: writing them to the store (`crates/apiserver`).
 
+use apimachinery::gates::Gates;
 use apimachinery::views::ViewMut;
 use apimachinery::views::rbacv1::{ClusterRoleMut, RoleBindingMut};
 use apimachinery::{Value, meta};
@@ -30,17 +32,22 @@ pub struct PolicyObject {
 }
 
 /// Roles first, then bindings.
-pub fn objects() -> Vec<PolicyObject> {
+pub fn objects(gates: &Gates) -> Vec<PolicyObject> {
+    let enabled = |line: &'static str| match line.split_once(" if ") {
+        Some((line, gate)) => gates.is_on(gate).then_some(line),
+        None => Some(line),
+    };
     let mut objects = Vec::new();
     let mut lines = ROLES_TEXT.lines().filter(|line| !line.trim().is_empty()).peekable();
     while let Some(head) = lines.next() {
         let mut rules = Vec::new();
         while let Some(line) = lines.next_if(|line| line.starts_with("  ")) {
-            rules.push(rule(line));
+            rules.extend(enabled(line).map(rule));
         }
-        objects.push(role(head, &rules));
+        objects.extend(enabled(head).map(|head| role(head, &rules)));
     }
-    objects.extend(BINDINGS_TEXT.lines().map(str::trim).filter(|line| !line.is_empty()).map(binding));
+    let bindings = BINDINGS_TEXT.lines().map(str::trim).filter(|line| !line.is_empty());
+    objects.extend(bindings.filter_map(enabled).map(binding));
     objects
 }
 
@@ -162,7 +169,7 @@ mod tests {
 
     fn index() -> Index {
         let index = Index::default();
-        for object in objects() {
+        for object in objects(&Gates::default()) {
             index.set(object.plural, object.namespace, object.name, Some(&object.value));
         }
         index
@@ -170,7 +177,7 @@ mod tests {
 
     #[test]
     fn every_binding_names_a_role_that_exists_and_nothing_is_empty() {
-        let objects = objects();
+        let objects = objects(&Gates::default());
         for object in &objects {
             if object.plural.ends_with("bindings") {
                 let role = object.value["roleRef"]["name"].as_str().unwrap();

@@ -47,7 +47,9 @@ pub(crate) fn member_call(
             let (init, body) = (rest.remove(0), rest.remove(0));
             expander.make(Kind::Bind(var, Box::new(init), Box::new(body)))
         }
-        ("sortBy", 2) => expander.sort_by(target, args),
+        ("sortBy", 2) if !crate::library::is_newer(name, expander.parser.dialect.oldest) => {
+            expander.sort_by(target, args)
+        }
         _ => {
             let call = Call { function: name.to_owned(), target: Some(Box::new(target)), args };
             expander.make(Kind::Call(call))

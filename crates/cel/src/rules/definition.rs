@@ -6,6 +6,7 @@ use std::sync::Arc;
 use apimachinery::status::{FieldError, Path};
 use apimachinery::structural::definition::{RuleSite, Rules};
 use apimachinery::structural::{ListType, Rule, Schema, Type};
+use apimachinery::version::Release;
 use serde_json::{Value as Json, json};
 
 use super::RuleSet;
@@ -22,9 +23,29 @@ const REQUEST_SIZE_BYTES_MAX: u64 = 3 << 20;
 /// Checks rules of definitions by compiling them.
 pub struct DefinitionRules;
 
+/// The same, and the rules of a changed schema may use only what this release of Kubernetes has.
+pub struct CompatibleRules(pub Release);
+
 impl Rules for DefinitionRules {
     fn schema(&self, site: RuleSite<'_>) -> Vec<FieldError> {
-        let mut walk = Walk { site, errors: Vec::new(), total: 0, costly: Vec::new() };
+        CompatibleRules(Release::DEFAULT).schema(site)
+    }
+
+    fn default_value(
+        &self,
+        schema: &Schema,
+        value: &Json,
+        path: &Path<'_>,
+        budget: &mut i64,
+    ) -> Vec<FieldError> {
+        CompatibleRules(Release::DEFAULT).default_value(schema, value, path, budget)
+    }
+}
+
+impl Rules for CompatibleRules {
+    fn schema(&self, site: RuleSite<'_>) -> Vec<FieldError> {
+        let oldest = (!site.unchanged).then_some(self.0);
+        let mut walk = Walk { site, oldest, errors: Vec::new(), total: 0, costly: Vec::new() };
         let root =
             Around { count: Some(1), declared: None, fixed: None, resource: true, scope: Scope::Outside };
         walk.node(site.schema, site.path, root);
@@ -85,6 +106,7 @@ enum Scope {
 
 struct Walk<'a> {
     site: RuleSite<'a>,
+    oldest: Option<Release>,
     errors: Vec<FieldError>,
     total: u64,
     /// Rules with a large part of the total cost
@@ -142,7 +164,7 @@ impl Walk<'_> {
         };
         let size = u64::try_from(declared.size_bytes_min).unwrap_or(0);
         let count = around.count.unwrap_or(REQUEST_SIZE_BYTES_MAX / (size + 1));
-        let environment = Environment::new().for_new_expressions(false);
+        let environment = Environment::new().for_new_expressions(false).compatible_with(self.oldest);
         for (index, rule) in compile(schema, &declared, &environment).iter().enumerate() {
             self.rule(rule, count, &rules.index(index), around.fixed.as_deref());
         }

@@ -1,5 +1,6 @@
 //! What a Binding changes in the stored text of a pod. Source: upstream `pkg/registry/core/pod/storage/storage.go`.
 
+use apimachinery::gates::Gates;
 use apimachinery::status::{GroupResource, Status};
 use apimachinery::views::corev1::{Binding, PodCondition, PodConditionMut, PodStatusMut};
 use apimachinery::views::{Place, View, ViewMut};
@@ -12,6 +13,7 @@ const BINDING: GroupResource<'static> = GroupResource::new("", "pods/binding");
 
 /// The pod after a Binding. `pod` is the current state.
 pub(super) fn bind(
+    gates: &Gates,
     pod: &Record,
     key: &str,
     name: &str,
@@ -43,16 +45,17 @@ pub(super) fn bind(
     if json::text::find(spec, &["schedulingGates"]).is_some_and(|gates| !matches!(gates, b"[]" | b"null")) {
         return conflict(format!("pod {name} has non-empty .spec.schedulingGates"));
     }
-    bound(pod, binding, now_s).ok_or_else(|| Status::internal(format!("unable to read pod {name}")))
+    bound(gates, pod, binding, now_s).ok_or_else(|| Status::internal(format!("unable to read pod {name}")))
 }
 
 /// The text of the pod with its node. `None` if the stored text cannot be read.
-fn bound(pod: &Record, binding: &Value, now_s: i64) -> Option<Encoded> {
+fn bound(gates: &Gates, pod: &Record, binding: &Value, now_s: i64) -> Option<Encoded> {
     let node = Value::from(Binding::of(binding).target().name()).to_string();
     let spec = json::text::with(pod.find(&["spec"]).unwrap_or(b"{}"), &[("nodeName", node.as_bytes())])?;
-    let status = scheduled(tree(pod.find(&["status"])), now_s).to_string();
+    let status = scheduled(gates, tree(pod.find(&["status"])), now_s).to_string();
     let mut metadata = json::text::without(pod.metadata(), &["resourceVersion"])?;
-    for field in ["annotations", "labels"] {
+    let labels = gates.is_on("PodTopologyLabelsAdmission").then_some("labels");
+    for field in ["annotations"].into_iter().chain(labels) {
         let added = meta::of(binding).field(field).and_then(Value::as_object);
         if let Some(added) = added.filter(|added| !added.is_empty()) {
             let mut all = tree(json::text::find(&metadata, &[field]));
@@ -74,14 +77,15 @@ fn tree(text: Option<&[u8]>) -> Value {
 }
 
 /// The status of a pod that has got a node.
-fn scheduled(mut status: Value, now_s: i64) -> Value {
+fn scheduled(gates: &Gates, mut status: Value, now_s: i64) -> Value {
     let condition = json!({
         "type": "PodScheduled", "status": "True", "lastProbeTime": null,
         "lastTransitionTime": time::format_s(now_s),
     });
     let mut fields = PodStatusMut::of(&mut status);
-    // After the binding, the nominated node is obsolete.
-    fields.nominated_node_name().remove();
+    if gates.is_on("ClearingNominatedNodeNameAfterBinding") {
+        fields.nominated_node_name().remove();
+    }
     let conditions = fields.conditions().into_vec();
     match conditions.iter_mut().find(|known| PodCondition::of(known).type_() == "PodScheduled") {
         Some(known) => {
@@ -113,9 +117,9 @@ mod tests {
     fn a_binding_sets_the_node_once() {
         let pod = pod(json!({"metadata": {"name": "a", "uid": "u"}, "spec": {},
             "status": {"phase": "Pending", "nominatedNodeName": "n2"}}));
-        let bound = Record::new(&bind(&pod, "/a", "a", &binding(), 0).unwrap(), 8);
+        let bound = Record::new(&bind(&Gates::default(), &pod, "/a", "a", &binding(), 0).unwrap(), 8);
         assert_eq!(bound.metadata(), br#"{"name":"a","uid":"u","resourceVersion":"8"}"#);
-        let status = bind(&bound, "/a", "a", &binding(), 0).unwrap_err();
+        let status = bind(&Gates::default(), &bound, "/a", "a", &binding(), 0).unwrap_err();
         let bound = bound.decode();
         assert_eq!(bound["spec"]["nodeName"], "n1");
         assert_eq!(bound["status"].get("nominatedNodeName"), None);
@@ -133,18 +137,33 @@ mod tests {
     #[test]
     fn a_pod_that_is_gated_or_going_is_not_bound() {
         let gated = pod(json!({"metadata": {}, "spec": {"schedulingGates": [{"name": "g"}]}}));
-        assert!(bind(&gated, "/a", "a", &binding(), 0).unwrap_err().message.contains("schedulingGates"));
+        assert!(
+            bind(&Gates::default(), &gated, "/a", "a", &binding(), 0)
+                .unwrap_err()
+                .message
+                .contains("schedulingGates")
+        );
         let going = pod(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "spec": {}}));
-        assert!(bind(&going, "/a", "a", &binding(), 0).unwrap_err().message.contains("is being deleted"));
+        assert!(
+            bind(&Gates::default(), &going, "/a", "a", &binding(), 0)
+                .unwrap_err()
+                .message
+                .contains("is being deleted")
+        );
         let mut other = binding();
         other["metadata"]["uid"] = json!("v");
         let free = pod(json!({"metadata": {"uid": "u"}, "spec": {"nodeName": "", "schedulingGates": []}}));
-        assert_eq!(bind(&free, "/a", "a", &other, 0).unwrap_err().code, 409);
+        assert_eq!(bind(&Gates::default(), &free, "/a", "a", &other, 0).unwrap_err().code, 409);
         let mut other = binding();
         other["metadata"]["resourceVersion"] = json!("6");
-        assert!(bind(&free, "/a", "a", &other, 0).unwrap_err().message.contains("ResourceVersion"));
+        assert!(
+            bind(&Gates::default(), &free, "/a", "a", &other, 0)
+                .unwrap_err()
+                .message
+                .contains("ResourceVersion")
+        );
         other["metadata"] = json!({"uid": "u", "annotations": {"a": "b"}, "labels": {"c": "d"}});
-        let bound = Record::new(&bind(&free, "/a", "a", &other, 0).unwrap(), 8).decode();
+        let bound = Record::new(&bind(&Gates::default(), &free, "/a", "a", &other, 0).unwrap(), 8).decode();
         assert_eq!(bound["spec"], json!({"schedulingGates": [], "nodeName": "n1"}));
         assert_eq!(bound["metadata"]["annotations"], json!({"a": "b"}));
         assert_eq!(bound["metadata"]["labels"], json!({"c": "d"}));

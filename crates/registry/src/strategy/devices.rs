@@ -16,7 +16,7 @@ use apimachinery::views::resourcev1::{
 use apimachinery::{Value, kinds, meta};
 use apirequest::user::split_service_account;
 use auth::authz::{self, Decision};
-use cel::devices::{SelectorError, check_selector};
+use cel::devices::{SelectorError, check_compatible_selector};
 
 use crate::{Part, Source, Write};
 
@@ -80,6 +80,9 @@ pub(crate) async fn validate_update(
         let field = format!("status.allocation.devices.results[{index}].adminAccess");
         errors.extend(admin_access(environment, write.namespace, &field).await?);
     }
+    if !environment.config.feature_gates.is_on("DRAResourceClaimGranularStatusAuthorization") {
+        return Ok(errors);
+    }
     let verb = if source == Source::Whole { "update" } else { "patch" };
     errors.extend(authorize_binding(environment, write, verb, new, old).await);
     errors.extend(authorize_drivers(environment, write, verb, new, old).await);
@@ -102,7 +105,11 @@ async fn selectors(
     if added.is_empty() {
         return Ok(Vec::new());
     }
-    let error_of = |(field, expression): (String, String)| match check_selector(&expression).err()? {
+    let gates = &environment.config.feature_gates;
+    let (oldest, has_shared_devices) =
+        (gates.releases().min_compatible, gates.is_on("DRAConsumableCapacity"));
+    let check = move |expression: &str| check_compatible_selector(expression, oldest, has_shared_devices);
+    let error_of = move |(field, expression): (String, String)| match check(&expression).err()? {
         error @ SelectorError::TooCostly => {
             Some(FieldError::forbidden(&Path::new(&field), error.to_string()))
         }

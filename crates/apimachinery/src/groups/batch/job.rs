@@ -13,7 +13,9 @@ use crate::groups::core::{pod, pod_template};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource};
 use crate::views::batchv1::{Job, JobAt, JobMut, JobSpecAt, PodFailurePolicyOnPodConditionsPatternMut};
-use crate::views::corev1::{Container, ContainerMut, PodSpec, PodSpecMut};
+use crate::views::corev1::{
+    Container, ContainerMut, PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut,
+};
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names, selector, time};
 
@@ -103,12 +105,7 @@ impl<'a> Strategy<'a> for JobStrategy {
             completions.invalid("can only be modified in tandem with spec.parallelism");
         }
         spec.selector().require_unchanged(before.selector());
-        if is_suspended_without_pods(old) {
-            let pod = spec.template().spec();
-            pod.require_unchanged(View::of(&allowed_pod_spec(pod.view(), before.template().spec())));
-        } else {
-            spec.template().require_unchanged(before.template());
-        }
+        template_changes(job, old);
         spec.completion_mode().require_unchanged(before.completion_mode());
         spec.pod_failure_policy().require_unchanged(before.pod_failure_policy());
         spec.backoff_limit_per_index().require_unchanged(before.backoff_limit_per_index());
@@ -233,10 +230,35 @@ fn is_suspended_without_pods(job: Job<'_>) -> bool {
     job.spec().suspend() == Some(true) && has_stopped && job.status().active() == 0
 }
 
-/// `old` with what a suspended job may change: the choice of nodes, and the resources of containers.
-fn allowed_pod_spec(new: PodSpec<'_>, old: PodSpec<'_>) -> Value {
-    let mut allowed = old.json().clone();
-    let mut spec = PodSpecMut::of(&mut allowed);
+/// A suspended job may change the choice of nodes with the template's metadata, and the resources of containers.
+fn template_changes(job: JobAt<'_>, old: Job<'_>) {
+    let (template, before) = (job.spec().template(), old.spec().template());
+    let may_move = match job.gates().is_on("MutableSchedulingDirectivesForSuspendedJobs") {
+        true => is_suspended_without_pods(old),
+        false => old.spec().suspend() == Some(true) && !old.status().start_time().is_set(),
+    };
+    let may_resize =
+        job.gates().is_on("MutablePodResourcesForSuspendedJobs") && is_suspended_without_pods(old);
+    if !may_move && !may_resize {
+        return template.require_unchanged(before);
+    }
+    let (new, mut allowed) = (template.view(), before.json().clone());
+    let mut fields = PodTemplateSpecMut::of(&mut allowed);
+    if may_move {
+        for name in ["labels", "annotations"] {
+            fields.metadata().set(name, new.metadata().field(name).cloned());
+        }
+        take_placement(fields.spec(), new.spec(), before.spec());
+    }
+    if may_resize {
+        take_resources(fields.spec(), new.spec());
+        template.spec().require_unchanged(PodTemplateSpec::of(&allowed).spec());
+    } else {
+        template.require_unchanged(View::of(&allowed));
+    }
+}
+
+fn take_placement(mut spec: PodSpecMut<'_>, new: PodSpec<'_>, old: PodSpec<'_>) {
     if !old.affinity().pod_affinity().is_set() && !old.affinity().pod_anti_affinity().is_set() {
         spec.affinity().set_json(new.affinity().option().map(|_| json!({})).into());
     }
@@ -244,12 +266,14 @@ fn allowed_pod_spec(new: PodSpec<'_>, old: PodSpec<'_>) -> Value {
     spec.node_selector().copy_from(new.node_selector());
     spec.tolerations().copy_from(new.tolerations());
     spec.scheduling_gates().copy_from(new.scheduling_gates());
+}
+
+fn take_resources(mut spec: PodSpecMut<'_>, new: PodSpec<'_>) {
     let resize = |(mut container, new): (ContainerMut<'_>, Container<'_>)| {
         container.resources().copy_from(new.resources());
     };
     spec.containers().items().zip(new.containers()).for_each(resize);
     spec.init_containers().items().zip(new.init_containers()).for_each(resize);
-    allowed
 }
 
 #[cfg(test)]

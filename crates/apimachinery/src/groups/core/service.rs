@@ -32,6 +32,7 @@ impl<'a> Strategy<'a> for ServiceStrategy {
 
     const OPTIONS: Options = Options {
         name_format: names::dns1123_label,
+        gated_name_format: Some(names::of_service),
         returns_deleted_object: true,
         update_warnings: UpdateWarnings::Always,
         prefix_check: PrefixCheck::OnCreate,

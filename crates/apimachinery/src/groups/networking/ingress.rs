@@ -150,7 +150,7 @@ fn backend(backend: IngressBackendAt<'_>) {
         (true, false) => object_reference(resource),
         (false, false) => backend.invalid_as("", "resource or service backend is required"),
         (false, true) => {
-            service.name().require_format(names::dns1123_label);
+            service.name().require_format(names::of_service(service.gates()));
             let port = service.port();
             let (name, number) = (port.name(), port.number());
             match (!name.is_empty(), number.int() != 0) {

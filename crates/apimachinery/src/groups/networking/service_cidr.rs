@@ -38,7 +38,7 @@ impl<'a> Strategy<'a> for ServiceCIDRStrategy {
             return ranges.invalid_as(spec.json().clone(), "may only hold up to 2 values");
         }
         for text in ranges {
-            let canonical = ip::range(&text).map(|range| format!("{}/{}", range.first, range.bits));
+            let canonical = ip::strict_range(&text).map(|range| format!("{}/{}", range.first, range.bits));
             if let Some(canonical) = canonical.filter(|canonical| canonical != text.text()) {
                 text.invalid(format!("must be in canonical form ({canonical:?})"));
             }

@@ -229,6 +229,9 @@ fn constraint(constraint: DeviceConstraintAt<'_>, requests: List<'_, DeviceReque
     references(constraint.requests(), requests);
     let attributes = [constraint.match_attribute(), constraint.distinct_attribute()];
     let Some(attribute) = attributes.iter().find(|attribute| attribute.is_set()) else {
+        if !constraint.gates().is_on("DRAConsumableCapacity") {
+            return constraint.match_attribute().required("");
+        }
         return constraint.required(r#"exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set"#);
     };
     parts::qualified_name(attribute, attribute.text());

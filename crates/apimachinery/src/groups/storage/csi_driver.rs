@@ -79,7 +79,8 @@ impl<'a> Strategy<'a> for CSIDriverStrategy {
 
     fn warnings(driver: CSIDriverAt<'_>) {
         let spec = driver.spec();
-        if !spec.token_requests().is_empty() && !spec.service_account_token_in_secrets().is_set() {
+        let is_unset = !spec.token_requests().is_empty() && !spec.service_account_token_in_secrets().is_set();
+        if is_unset && driver.gates().is_on("CSIServiceAccountTokenSecrets") {
             driver.warn(
                 "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent \
                  possible logging of tokens in volume attributes",

@@ -53,9 +53,13 @@ impl<'a> Strategy<'a> for CSINodeStrategy {
         let drivers = node.spec().drivers();
         let by_name: BTreeMap<_, _> =
             old.spec().drivers().iter().map(|known| (known.name(), known)).collect();
+        let may_recount = node.gates().is_on("MutableCSINodeAllocatableCount");
         for driver in drivers.view() {
             let Some(known) = by_name.get(driver.name()) else { continue };
-            if known.node_id() != driver.node_id() || !known.topology_keys().is_same(driver.topology_keys()) {
+            if known.node_id() != driver.node_id()
+                || !known.topology_keys().is_same(driver.topology_keys())
+                || !(may_recount || known.allocatable().is_same(driver.allocatable()))
+            {
                 drivers.invalid_as(driver.json().clone(), "field is immutable");
             }
         }

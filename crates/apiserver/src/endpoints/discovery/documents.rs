@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use apimachinery::kinds::{Catalog, Group, Resource, SubresourceRow};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 
 pub(super) fn versions(catalog: &Catalog, server_address: &str) -> Value {
@@ -34,12 +36,14 @@ pub(super) fn group(group: &Group, alone: bool) -> Value {
 }
 
 /// The resources of one group and version, each followed by its subresources.
-pub(super) fn resources(catalog: &Catalog, group: &str, version: &str) -> Value {
+pub(super) fn resources(catalog: &Catalog, group: &str, version: &str, with_hashes: bool) -> Value {
     let mut rows = Vec::new();
-    let mut served: Vec<&Arc<Resource>> = catalog.served(group, version).collect();
-    served.sort_by(|one, other| one.plural.cmp(&other.plural));
-    for resource in served {
-        rows.push(legacy_resource(catalog, resource));
+    for resource in sorted(catalog, group, version) {
+        let mut value = legacy_resource(catalog, resource);
+        if let Some(stored) = catalog.find_storage(&resource.storage_prefix).filter(|_| with_hashes) {
+            value["storageVersionHash"] = json!(storage_version_hash(stored));
+        }
+        rows.push(value);
         for row in subresources(resource) {
             let mut value = json!({
                 "name": format!("{}/{}", resource.plural, row.name),
@@ -55,8 +59,24 @@ pub(super) fn resources(catalog: &Catalog, group: &str, version: &str) -> Value 
             rows.push(value);
         }
     }
-    let group_version = if group.is_empty() { version.to_string() } else { format!("{group}/{version}") };
-    json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": rows})
+    match group {
+        "" => json!({"kind": "APIResourceList", "groupVersion": version, "resources": rows}),
+        _ => json!({
+            "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": format!("{group}/{version}"), "resources": rows,
+        }),
+    }
+}
+
+fn sorted<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> Vec<&'a Arc<Resource>> {
+    let mut served: Vec<_> = catalog.served(group, version).collect();
+    served.sort_by(|one, other| one.plural.cmp(&other.plural));
+    served
+}
+
+/// Changes when objects are stored in another version, and so tells a migrator to write them again.
+fn storage_version_hash(stored: &Resource) -> String {
+    let name = format!("{}/{}/{}", stored.group, stored.version, stored.kind);
+    BASE64_STANDARD.encode(&digest(&SHA256, name.as_bytes()).as_ref()[..8])
 }
 
 fn verbs(catalog: &Catalog, resource: &Resource) -> Vec<&'static str> {
@@ -138,12 +158,11 @@ fn aggregated_group(catalog: &Catalog, group: &Group) -> Value {
     if !group.name.is_empty() {
         metadata.insert("name".to_string(), json!(group.name));
     }
-    metadata.insert("creationTimestamp".to_string(), Value::Null);
     let versions: Vec<Value> = group
         .versions
         .iter()
         .map(|version| {
-            let served = catalog.served(&group.name, version);
+            let served = sorted(catalog, &group.name, version).into_iter();
             let resources: Vec<Value> =
                 served.map(|resource| aggregated_resource(catalog, resource)).collect();
             json!({"version": version, "resources": resources, "freshness": "Current"})
@@ -153,9 +172,17 @@ fn aggregated_group(catalog: &Catalog, group: &Group) -> Value {
 }
 
 fn aggregated_resource(catalog: &Catalog, resource: &Resource) -> Value {
+    // Upstream leaves out the group and version of a built-in resource itself.
+    let response_kind = |group: &str, version: &str, kind: &str| match resource.custom.is_none()
+        && resource.group == group
+        && resource.version == version
+    {
+        true => json!({"group": "", "version": "", "kind": kind}),
+        false => json!({"group": group, "version": version, "kind": kind}),
+    };
     let mut value = json!({
         "resource": resource.plural,
-        "responseKind": {"group": resource.group, "version": resource.version, "kind": resource.kind},
+        "responseKind": response_kind(&resource.group, &resource.version, &resource.kind),
         "scope": if resource.namespaced { "Namespaced" } else { "Cluster" },
         "singularResource": resource.singular,
         "verbs": verbs(catalog, resource),
@@ -166,7 +193,7 @@ fn aggregated_resource(catalog: &Catalog, resource: &Resource) -> Value {
         .map(|row| {
             json!({
                 "subresource": row.name,
-                "responseKind": {"group": row.group, "version": row.version, "kind": row.kind},
+                "responseKind": response_kind(row.group, row.version, row.kind),
                 "verbs": row.verbs,
             })
         })
@@ -185,7 +212,7 @@ mod tests {
 
     #[test]
     fn pods_read_as_upstream_describes_them() {
-        let list = resources(Catalog::builtin(), "", "v1");
+        let list = resources(Catalog::builtin(), "", "v1", true);
         assert_eq!(list["groupVersion"], "v1");
         let find = |name: &str| {
             list["resources"].as_array().unwrap().iter().find(|row| row["name"] == name).cloned()
@@ -221,7 +248,8 @@ mod tests {
             for item in aggregated(Catalog::builtin(), core)["items"].as_array().unwrap() {
                 let group = item["metadata"]["name"].as_str().unwrap_or("");
                 for version in item["versions"].as_array().unwrap() {
-                    let legacy = resources(Catalog::builtin(), group, version["version"].as_str().unwrap());
+                    let legacy =
+                        resources(Catalog::builtin(), group, version["version"].as_str().unwrap(), true);
                     let legacy: BTreeSet<&str> = legacy["resources"]
                         .as_array()
                         .unwrap()

@@ -44,9 +44,14 @@ pub(super) fn validate_all(spec: PodSpecAt<'_>, pod: &PodContext<'_>) {
     }
     for container in init {
         common(container, pod);
-        if container.restart_policy().is_set() {
+        let rules = container.restart_policy_rules();
+        if is_sidecar(container.view()) && !rules.is_empty() && !may_restart_all(container) {
+            rules.forbidden(
+                "restartPolicyRules are not allowed for init containers with restart policy Always",
+            );
+        } else if container.restart_policy().is_set() {
             restart_rules(container);
-        } else if !container.restart_policy_rules().is_empty() {
+        } else if !rules.is_empty() {
             container.restart_policy().required(RULES_NEED_POLICY);
         }
         let name = container.name();
@@ -214,6 +219,10 @@ fn value_from(variable: EnvVarAt<'_>) {
         }
     }
     match source.len() {
+        0 if !source.gates().is_on("EnvFiles") => source.invalid_as(
+            "",
+            "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`",
+        ),
         0 => source.invalid_as(
             "",
             "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
@@ -362,6 +371,10 @@ fn resize_policy(policies: ListAt<'_, ContainerResizePolicy<'_>>, pod: &PodConte
     }
 }
 
+fn may_restart_all(container: ContainerAt<'_>) -> bool {
+    container.gates().is_on("RestartAllContainersOnContainerExits")
+}
+
 fn restart_rules(container: ContainerAt<'_>) {
     let (policy, rules) = (container.restart_policy(), container.restart_policy_rules());
     if !policy.is_set() && !rules.is_empty() {
@@ -370,7 +383,10 @@ fn restart_rules(container: ContainerAt<'_>) {
     policy.one_of_if_set(RESTART_POLICIES);
     rules.max_items(20);
     for rule in rules {
-        rule.action().one_of_even_empty(&["Restart", "RestartAllContainers"]);
+        match may_restart_all(container) {
+            true => rule.action().one_of_even_empty(&["Restart", "RestartAllContainers"]),
+            false => rule.action().one_of_even_empty(&["Restart"]),
+        }
         let codes = rule.exit_codes();
         if codes.is_set() {
             codes.operator().one_of_even_empty(&["In", "NotIn"]);

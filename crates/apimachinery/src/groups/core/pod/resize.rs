@@ -2,6 +2,7 @@
 
 use super::{container, qos};
 use crate::amounts::{Amounts, Side};
+use crate::status::WHOLE_OBJECT;
 use crate::views;
 use crate::views::corev1::{
     Container, ContainerAt, ContainerMut, Pod, PodAt, PodSpec, PodSpecAt, PodSpecMut, ResourceRequirements,
@@ -53,6 +54,13 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     if running.is_some_and(|status| !status.resources().is_set()) {
         spec.forbidden("Pod running on node without support for resize");
     }
+    let is_of_whole_pod = has_amounts(spec.resources().view()) || has_amounts(before.resources());
+    if is_of_whole_pod && !pod.gates().is_on("InPlacePodLevelResourcesVerticalScaling") {
+        return pod.child(WHOLE_OBJECT).forbidden(
+            "resize of pods with pod-level resources is forbidden when \
+             InPlacePodLevelResourcesVerticalScalingEnabled feature gate is disabled",
+        );
+    }
     pod_level(spec, before.resources());
     let errors_before = spec.error_count();
     same_containers(spec.containers(), before.containers(), "containers");
@@ -62,7 +70,10 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     }
     let regular = || spec.containers().iter().zip(before.containers());
     let init = || spec.init_containers().iter().zip(before.init_containers());
-    for (container, known) in init().chain(regular()) {
+    let is_resizable = |container: Container<'_>| {
+        container::is_sidecar(container) || pod.gates().is_on("InPlacePodVerticalScalingInitContainers")
+    };
+    for (container, known) in init().filter(|(_, known)| is_resizable(*known)).chain(regular()) {
         nothing_removed(container.resources(), known.resources(), "resource");
     }
     for (container, known) in regular() {
@@ -70,13 +81,21 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
             spec.forbidden(ONLY_CPU_AND_MEMORY);
         }
     }
-    init().for_each(|(container, known)| init_container(container, known));
+    for (container, known) in init() {
+        if is_resizable(known) {
+            init_container(container, known);
+        } else if container.differs_from(known) {
+            spec.forbidden("resources for non-sidecar init containers are immutable");
+        }
+    }
+}
+
+fn has_amounts(resources: ResourceRequirements<'_>) -> bool {
+    SIDES.iter().any(|side| !side.of(resources).is_empty())
 }
 
 fn pod_level(spec: PodSpecAt<'_>, old: ResourceRequirements<'_>) {
     let resources = spec.resources();
-    let has_amounts =
-        |resources: ResourceRequirements<'_>| SIDES.iter().any(|side| !side.of(resources).is_empty());
     if !has_amounts(resources.view()) && !has_amounts(old) {
         if resources.is_set() != old.is_set() && spec.error_count() == 0 {
             spec.forbidden(ONLY_CPU_AND_MEMORY);

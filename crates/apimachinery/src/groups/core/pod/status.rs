@@ -28,7 +28,7 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     let node = status.nominated_node_name();
     if !node.is_empty() && node.differs_from(old.status().nominated_node_name()) {
         node.format(names::dns1123_subdomain);
-        if !spec.node_name().is_empty() {
+        if !spec.node_name().is_empty() && pod.gates().is_on("ClearingNominatedNodeNameAfterBinding") {
             node.forbidden("may not be set on pods that are already bound to a node");
         }
     }
@@ -46,11 +46,18 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     let mut rules =
         spec.init_containers().iter().chain(spec.containers()).flat_map(|one| one.restart_policy_rules());
     if !rules.any(|rule| rule.action() == "RestartAllContainers") {
+        // Without the gate, the pod's policy also counts for a status that names no container.
+        let unnamed =
+            (!pod.gates().is_on("ContainerRestartRules")).then(|| Container::of(&crate::Value::Null));
         stay_terminated(regular, before.container_statuses(), |name, code| {
-            containers.get(name).is_some_and(|container| restarts(spec, *container, code))
+            containers.get(name).copied().or(unnamed).is_some_and(|container| restarts(spec, container, code))
         });
         stay_terminated(init, before.init_container_statuses(), |name, code| {
-            init_containers.get(name).is_some_and(|container| restarts(spec, *container, code))
+            init_containers
+                .get(name)
+                .copied()
+                .or(unnamed)
+                .is_some_and(|container| restarts(spec, container, code))
         });
     }
     stay_terminated(ephemeral, before.ephemeral_container_statuses(), |_, _| false);
