@@ -167,7 +167,7 @@ pub(crate) fn drop_disabled(gates: &Gates, stored: &Resource, new: &mut Value, o
 /// `pods/resize` ignores the resources of the whole pod.
 pub(crate) fn drop_disabled_resize(gates: &Gates, new: &mut Value, old: &Value) {
     if !gates.is_on("InPlacePodLevelResourcesVerticalScaling") {
-        PodMut::of(new).spec().resources().copy_from(Pod::of(old).spec().resources());
+        PodMut::of(new).spec().resources().set_json(Pod::of(old).spec().resources().json().clone());
     }
 }
 

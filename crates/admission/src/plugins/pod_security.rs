@@ -292,7 +292,7 @@ fn exemptions(
 /// The checks of later releases than the emulated one do not exist.
 fn emulated(attributes: &Attributes<'_>, standard: Standard) -> Standard {
     let release = attributes.environment.config.feature_gates.releases().emulated;
-    Standard { version: std::cmp::min(standard.version, Version(release.0)), ..standard }
+    Standard { version: std::cmp::min(standard.version, Version(release.0.into())), ..standard }
 }
 
 /// All violations as one text; `None` if there are none.

@@ -55,7 +55,8 @@ pub fn validate(oldest: Release, plural: &str, new: &Value, old: Option<&Value>)
     }
     // An expression that was stored under laxer rules may stay.
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
-        let known: HashSet<String> = validate(plural, old, None).iter().map(FieldError::body).collect();
+        let known: HashSet<String> =
+            validate(oldest, plural, old, None).iter().map(FieldError::body).collect();
         errors.retain(|error| !known.contains(&error.body()));
     }
     errors

@@ -7,8 +7,8 @@ from compare.servers import ADMIN
 from compare.session import Session, prefix
 
 AGGREGATED = ("Accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")
-# What only names the build: the patch release, the commit, its date, and Go.
-BUILD = (r"^v1\.\d+\.\d+.*", r"^go1.*", r"^gc$", r"^linux/.*", r"^\d{4}-.*Z$", r"^\$Format.*", r"^[0-9a-f]{40}$")
+# What only names the build: the patch release, the commit, the state of its tree, its date, and Go.
+BUILD = (r"^v1\.\d+\.\d+.*", r"^go1.*", r"^gc$", r"^linux/.*", r"^\d{4}-.*Z$", r"^\$Format.*", r"^([0-9a-f]{40})?$")
 
 
 def storage_hash(group: str, version: str, kind: str) -> str:
