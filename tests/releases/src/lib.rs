@@ -34,6 +34,9 @@ pub const LISTS: &[&str] = &[
     "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings",
 ];
 
+/// With these flags nothing in a control plane changes its objects, so they can be compared with recorded ones.
+pub const AT_REST: &[&str] = &["--nodes=0", "--controllers="];
+
 /// A running `binnacle`.
 pub struct Server {
     process: Child,
@@ -76,15 +79,16 @@ impl Server {
     }
 
     /// Starts the three members in the folder of `binnacle local-cluster`, on the peer ports that it remembers.
-    pub fn local_cluster(dir: &Path) -> Result<Server> {
+    pub fn local_cluster(dir: &Path, flags: &[&str]) -> Result<Server> {
         let ports = harness::free_ports(6)?;
         let list = |ports: &[u16]| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
-        let arguments = [
+        let mut arguments = vec![
             "local-cluster".to_owned(),
             format!("--dir={}", dir.display()),
             format!("--api-ports={}", list(&ports[..3])),
             format!("--store-ports={}", list(&ports[3..])),
         ];
+        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         Server::start(&arguments, dir, url(ports[3]))
     }
 
@@ -207,10 +211,10 @@ pub async fn objects(api: &Client) -> Result<Value> {
 }
 
 /// Finds the first value of `then` that is missing in `now`. Additional values are allowed, because later builds may
-/// add fields and a start adds heartbeats.
+/// add fields.
 pub fn difference(path: &str, then: &Value, now: &Value) -> Option<String> {
     match (then, now) {
-        _ if path == ".metadata.resourceVersion" || path.ends_with(".lastHeartbeatTime") => None,
+        _ if path == ".metadata.resourceVersion" => None,
         (Value::Object(then), Value::Object(_)) => then
             .iter()
             .find_map(|(name, value)| difference(&format!("{path}.{name}"), value, &now[name.as_str()])),

@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 use http::Method;
 use kubeclient::Client;
-use releases::{Server, difference, lasting, objects, releases, unpack};
+use releases::{AT_REST, Server, difference, lasting, objects, releases, unpack};
 use serde_json::{Value, json};
 
 #[test]
@@ -53,7 +53,7 @@ fn a_store_that_was_killed_has_every_acknowledged_key() -> Result<()> {
 async fn a_control_plane_has_its_objects() -> Result<()> {
     for release in releases()? {
         let dir = tempfile::tempdir()?;
-        let mut server = Server::up(&unpack(&release, "up", dir.path())?, &[])?;
+        let mut server = Server::up(&unpack(&release, "up", dir.path())?, AT_REST)?;
         let now = objects(&server.api().await?).await?;
         let then: Value = serde_json::from_str(&fs::read_to_string(release.join("up.answers"))?)?;
         for (path, list) in then.as_object().context("no lists")? {

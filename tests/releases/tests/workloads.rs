@@ -5,8 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use kubeclient::{Client, Patch};
-use releases::{Server, difference, releases, unpack, until};
+use releases::{AT_REST, Server, difference, releases, unpack, until};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 const WORKLOADS: [(&str, &str); 3] =
     [("deployments", "web"), ("statefulsets", "db"), ("daemonsets", "agent")];
@@ -26,14 +27,25 @@ async fn a_control_plane_keeps_its_objects_and_pods() -> Result<()> {
     Ok(())
 }
 
-async fn check(release: &Path, command: &str) -> Result<()> {
+/// Starts the command on a new copy of the release's folder.
+fn start(release: &Path, command: &str, flags: &[&str]) -> Result<(Server, TempDir)> {
     let dir = tempfile::tempdir()?;
     let folder = unpack(release, command, dir.path())?;
-    let mut server =
-        if command == "up" { Server::up(&folder, &[])? } else { Server::local_cluster(&folder)? };
-    let api = server.api().await?;
+    let server =
+        if command == "up" { Server::up(&folder, flags)? } else { Server::local_cluster(&folder, flags)? };
+    Ok((server, dir))
+}
+
+async fn check(release: &Path, command: &str) -> Result<()> {
     let recorded: Value = serde_json::from_slice(&std::fs::read(release.join(format!("{command}.json")))?)?;
     let recorded = recorded["items"].as_array().context("no items")?;
+    has_its_objects(release, command, recorded).await?;
+    replaces_nothing(release, command, recorded).await
+}
+
+async fn has_its_objects(release: &Path, command: &str, recorded: &[Value]) -> Result<()> {
+    let (mut server, _dir) = start(release, command, AT_REST)?;
+    let api = server.api().await?;
     for object in recorded {
         let (kind, name) = (&object["kind"], object["metadata"]["name"].as_str().context("no name")?);
         let changed = difference(
@@ -43,6 +55,12 @@ async fn check(release: &Path, command: &str) -> Result<()> {
         );
         ensure!(changed.is_none(), "{kind} {name}: {changed:?}");
     }
+    server.stop()
+}
+
+async fn replaces_nothing(release: &Path, command: &str, recorded: &[Value]) -> Result<()> {
+    let (mut server, _dir) = start(release, command, &[])?;
+    let api = server.api().await?;
     for (plural, name) in WORKLOADS {
         reconcile(&api, plural, name).await?;
     }
