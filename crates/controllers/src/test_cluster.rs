@@ -222,6 +222,7 @@ impl TestCluster {
         let new = Arc::new(object);
         self.observe(kind, old.as_deref(), Some(&new));
         self.cache.apply(kind, ObjectText::of(&new), self.now.ms);
+        self.cache.advance(kind, self.revision);
         self.spread(Change { kind, old: old.as_deref(), new: Some(&*new), at_ms: self.now.ms });
     }
 

@@ -51,10 +51,20 @@ pub enum InformerEvent {
     Synced,
 }
 
+/// An event, a new resource version, or both.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Delivery {
+    pub event: Option<InformerEvent>,
+    /// With this delivery, the reader has received every change up to this version. The versions of the objects do not
+    /// tell that, because a list is not ordered by them.
+    pub complete_through: Option<u64>,
+}
+
 /// Receiver of the events. Dropping it stops the task.
 #[derive(Debug)]
 pub struct Informer {
-    events: mpsc::Receiver<InformerEvent>,
+    events: mpsc::Receiver<Delivery>,
     resource_version: watch::Receiver<String>,
     reflector: Task<()>,
 }
@@ -79,16 +89,25 @@ impl Informer {
     /// The next event; `None` after the informer has stopped. A panic of its task continues here, so
     /// that no reader takes an outdated cache for a quiet one. Cancel safe.
     pub async fn next(&mut self) -> Option<InformerEvent> {
-        let event = self.events.recv().await;
-        if event.is_none() {
+        loop {
+            if let Some(event) = self.next_delivery().await?.event {
+                return Some(event);
+            }
+        }
+    }
+
+    /// Like `next`, for a reader that must know which writes it has seen. Cancel safe.
+    pub async fn next_delivery(&mut self) -> Option<Delivery> {
+        let delivery = self.events.recv().await;
+        if delivery.is_none() {
             self.reflector.join().await;
         }
-        event
+        delivery
     }
 
     /// The next event if one is already queued.
     pub fn try_next(&mut self) -> Option<InformerEvent> {
-        self.events.try_recv().ok()
+        std::iter::from_fn(|| self.events.try_recv().ok()).find_map(|delivery| delivery.event)
     }
 
     /// All changes up to this resource version are in the channel. Empty before `Synced`.
@@ -116,20 +135,25 @@ impl From<Error> for Stop {
 }
 
 struct EventSink {
-    sender: mpsc::Sender<InformerEvent>,
+    sender: mpsc::Sender<Delivery>,
     observed: watch::Sender<String>,
 }
 
 impl EventSink {
-    async fn send(&self, event: InformerEvent) -> Result<(), Stop> {
-        self.sender.send(event).await.map_err(|_| Stop::Closed)
-    }
-
-    async fn send_all(&self, events: impl IntoIterator<Item = InformerEvent>) -> Result<(), Stop> {
-        for event in events {
-            self.send(event).await?;
+    /// `through` is empty for the items of a list.
+    async fn send(&self, events: impl IntoIterator<Item = InformerEvent>, through: &str) -> Result<(), Stop> {
+        let mut events = events.into_iter().peekable();
+        loop {
+            let event = events.next();
+            let is_last = events.peek().is_none();
+            let complete_through = through.parse().ok().filter(|_| is_last);
+            if event.is_some() || complete_through.is_some() {
+                self.sender.send(Delivery { event, complete_through }).await.map_err(|_| Stop::Closed)?;
+            }
+            if is_last {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 
@@ -230,28 +254,22 @@ impl Reflector {
     }
 
     async fn handle(&mut self, event: WatchEvent<ObjectText>) -> Result<(), Stop> {
-        let resource_version = match event {
+        let (resource_version, events) = match event {
             WatchEvent::Added(text) | WatchEvent::Modified(text) => {
-                let resource_version = text.resource_version();
-                self.sink.send_all(self.state.apply(text)).await?;
-                resource_version
+                (text.resource_version(), self.state.apply(text))
             }
-            WatchEvent::Deleted(text) => {
-                let resource_version = text.resource_version();
-                self.sink.send_all(self.state.delete(&text)).await?;
-                resource_version
+            WatchEvent::Deleted(text) => (text.resource_version(), Vec::from_iter(self.state.delete(&text))),
+            WatchEvent::Bookmark { resource_version, initial_events_end: true } => {
+                return self.complete(resource_version).await;
             }
-            WatchEvent::Bookmark { resource_version, initial_events_end } => {
-                if initial_events_end {
-                    return self.complete(resource_version).await;
-                }
-                resource_version
-            }
+            WatchEvent::Bookmark { resource_version, .. } => (resource_version, Vec::new()),
         };
         // The items of an initial list are not ordered by version, so a watch cannot resume between them.
-        if !self.state.is_replacing() && !resource_version.is_empty() {
-            self.advance(resource_version);
+        if self.state.is_replacing() || resource_version.is_empty() {
+            return self.sink.send(events, "").await;
         }
+        self.sink.send(events, &resource_version).await?;
+        self.advance(resource_version);
         Ok(())
     }
 
@@ -278,7 +296,7 @@ impl Reflector {
             for mut object in page.items {
                 meta::of_mut(&mut object).remove("managedFields");
                 let text = ObjectText::of(&Arc::new(object));
-                self.sink.send_all(self.state.apply(text)).await?;
+                self.sink.send(self.state.apply(text), "").await?;
             }
             match page.continue_token {
                 Some(token) => options.continue_token = token,
@@ -289,13 +307,10 @@ impl Reflector {
 
     /// The initial list is complete as of `resource_version`.
     async fn complete(&mut self, resource_version: String) -> Result<(), Stop> {
-        self.sink.send_all(self.state.end_replace()).await?;
+        self.sink.send(self.state.end_replace(), "").await?;
         self.advance(resource_version);
-        if !self.synced {
-            self.synced = true;
-            self.sink.send(InformerEvent::Synced).await?;
-        }
-        Ok(())
+        let synced = (!std::mem::replace(&mut self.synced, true)).then_some(InformerEvent::Synced);
+        self.sink.send(synced, &self.resource_version).await
     }
 
     fn advance(&mut self, resource_version: String) {

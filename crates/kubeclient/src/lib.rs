@@ -27,7 +27,7 @@ pub use client::Client;
 pub use discovery::{ApiResource, Served};
 pub use error::Error;
 pub use event::{EventRecorder, EventType, RecordedEvent};
-pub use informer::{Informer, InformerEvent, InformerOptions};
+pub use informer::{Delivery, Informer, InformerEvent, InformerOptions};
 pub use kubeconfig::{Cluster, Context, Credentials, KubeConfig, KubeConfigError};
 pub use leader::{Handover, LeaderConfig, LeaderElector, Term};
 pub use object_text::ObjectText;

@@ -91,7 +91,6 @@ impl Cache {
         let object = text.tree();
         let store = self.store_mut(kind);
         let key = Key::of(&object);
-        store.advance(meta::of(&object).resource_version());
         let names = store.objects.entry(key.namespace.to_string()).or_default();
         let entry = Entry { text, tree: OnceLock::new(), was_used: AtomicBool::new(false), seen_ms };
         let old = names.insert(key.name.to_string(), entry);
@@ -108,7 +107,6 @@ impl Cache {
     pub fn remove(&mut self, kind: Kind, object: &Value) {
         let store = self.store_mut(kind);
         let key = Key::of(object);
-        store.advance(meta::of(object).resource_version());
         let Some(names) = store.objects.get_mut(&*key.namespace) else { return };
         let Some(old) = names.remove(&*key.name) else { return };
         if names.is_empty() {
@@ -161,8 +159,9 @@ impl Cache {
     }
 
     /// Call this when all changes up to `revision` have arrived.
-    pub(crate) fn advance(&mut self, kind: Kind, revision: &str) {
-        self.store_mut(kind).advance(revision);
+    pub fn advance(&mut self, kind: Kind, revision: u64) {
+        let store = self.store_mut(kind);
+        store.revision = store.revision.max(revision);
     }
 
     /// Whether the caches contain the write. For kinds that are not watched this is always true.
@@ -352,10 +351,6 @@ impl Store {
             }
         }
     }
-
-    fn advance(&mut self, revision: &str) {
-        self.revision = self.revision.max(revision.parse().unwrap_or(0));
-    }
 }
 
 /// The index terms of an object.
@@ -449,7 +444,10 @@ mod tests {
         assert!(cache.has(&created), "nobody watches pods");
         cache.set_synced(Kind::Pod);
         assert!(!cache.has(&created));
+        cache.apply(Kind::Pod, pod("b", "", "", "", 9), 0);
+        assert!(!cache.has(&created), "a list brings objects in any order");
         cache.apply(Kind::Pod, pod("a", "", "", "", 5), 0);
+        cache.advance(Kind::Pod, 9);
         assert!(cache.has(&created));
         let gone = PendingWrite::Deletion {
             kind: Kind::Pod,

@@ -1,8 +1,8 @@
 //! Runs controllers: watches update the caches, changes trigger plans, and plans are executed.
 //!
 //! Invariants: this task owns the caches and the queue. A plan for a key is made only after the caches contain the
-//! writes of the previous one. Without changes nothing runs: there are no periodic lists. A controller
-//! that panics fails for that key, which is tried again; the others go on.
+//! writes of the previous one, however late a watch is. Without changes nothing runs: there are no periodic lists. A
+//! controller that panics fails for that key, which is tried again; the others go on.
 //! Not here: the plans (controller.rs).
 
 mod execute;
@@ -40,8 +40,6 @@ const WORKERS_MAX: usize = 64;
 const PLANS_AT_ONCE: usize = 64;
 const EVENTS_AT_ONCE: usize = 1024;
 
-/// After this time without an event, bookmarks decide whether the caches contain a write.
-const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Decoded objects that no plan has used for this time are dropped.
 const TREES_IDLE: Duration = Duration::from_secs(5);
 /// How long the engine waits for responses when it stops.
@@ -69,7 +67,6 @@ pub fn run(
         failures: FailureLog::default(),
         running: JoinSet::new(),
         started: Instant::now(),
-        waiting_since: None,
         trees_dropped: Instant::now(),
     };
     Box::pin(engine.run(informers))
@@ -85,8 +82,6 @@ struct Engine {
     failures: FailureLog,
     running: JoinSet<(Task, Outcome)>,
     started: Instant,
-    /// Since when a key has been waiting for its writes.
-    waiting_since: Option<Instant>,
     /// Time at which unused decoded objects were last dropped.
     trees_dropped: Instant,
 }
@@ -121,11 +116,6 @@ impl Engine {
                     None => std::future::pending().await,
                 }
             };
-            self.waiting_since = match self.queue.has_waiting() {
-                true => self.waiting_since.or_else(|| Some(Instant::now())),
-                false => None,
-            };
-            let waited = self.waiting_since.map_or_else(Instant::now, |since| since + WAIT_MAX);
             tokio::select! {
                 biased;
                 () = ended.cancelled() => break,
@@ -140,9 +130,6 @@ impl Engine {
                 },
                 () = timer => {}
                 () = tokio::time::sleep_until(self.trees_dropped + TREES_IDLE), if self.cache.has_spare_trees() => {}
-                () = tokio::time::sleep_until(waited), if self.waiting_since.is_some() => {
-                    self.advance_to_bookmarks(&mut informers);
-                }
             }
         }
         let drained = async { while self.running.join_next().await.is_some() {} };
@@ -172,7 +159,14 @@ impl Engine {
         let mut next = first;
         for _ in 0..EVENTS_AT_ONCE {
             match next.take().or_else(|| informers.ready()) {
-                Some((source, event)) => self.apply_event(&source, event),
+                Some((source, delivery)) => {
+                    if let Some((kind, revision)) = source.kind.zip(delivery.complete_through) {
+                        self.cache.advance(kind, revision);
+                    }
+                    if let Some(event) = delivery.event {
+                        self.apply_event(&source, event);
+                    }
+                }
                 None => break,
             }
         }
@@ -246,8 +240,7 @@ impl Engine {
             };
             let Some((task, failure)) = self.queue.next(may_run) else { return false };
             if !self.queue.waits(&task).iter().all(|wait| cache.has(wait)) {
-                let now_ms = self.now().ms;
-                self.queue.postpone(task, now_ms);
+                self.queue.postpone(task);
                 continue;
             }
             let now = self.now();
@@ -298,18 +291,5 @@ impl Engine {
                 self.queue.done(task, outcome.waits, outcome.progress, now_ms);
             }
         }
-    }
-
-    /// After an interruption, a watch does not report objects that were created and deleted meanwhile.
-    fn advance_to_bookmarks(&mut self, informers: &mut Informers) {
-        self.waiting_since = None;
-        let revisions = informers.revisions();
-        while let Some((source, event)) = informers.ready() {
-            self.apply_event(&source, event);
-        }
-        for (kind, revision) in revisions {
-            self.cache.advance(kind, &revision);
-        }
-        self.release();
     }
 }

@@ -26,4 +26,5 @@ mod comparison;
 mod recording;
 
 pub use check::{Report, check};
+pub use ours::{on_virtual_time, start_servers};
 pub use recording::{Recording, read, record, record_again};

@@ -22,6 +22,15 @@ const STACK_SIZE_BYTES: usize = 64 << 20;
 
 /// Runs histories of one manager. The wall clock starts at `start_s`.
 pub(crate) fn run(histories: Vec<History>, start_s: i64, chance_seed: u64) -> Result<Vec<Recording>> {
+    on_virtual_time(start_s, chance_seed, move || run_in_cluster(histories, start_s))
+}
+
+/// Runs `work` on a thread whose clock and randomness are simulated.
+pub fn on_virtual_time<T: Send + 'static, F: Future<Output = Result<T>>>(
+    start_s: i64,
+    chance_seed: u64,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> Result<T> {
     // The seeds of hash maps last as long as a thread.
     let thread = std::thread::Builder::new().stack_size(STACK_SIZE_BYTES).spawn(move || {
         chance::seed(chance_seed, start_s.unsigned_abs(), 0);
@@ -31,7 +40,7 @@ pub(crate) fn run(histories: Vec<History>, start_s: i64, chance_seed: u64) -> Re
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime =
             builder.enable_time().start_paused(true).on_thread_unpark(follow_virtual_time).build()?;
-        runtime.block_on(run_in_cluster(histories, start_s))
+        runtime.block_on(work())
     })?;
     thread.join().map_err(|_| anyhow!("the cluster has panicked"))?
 }
@@ -39,10 +48,7 @@ pub(crate) fn run(histories: Vec<History>, start_s: i64, chance_seed: u64) -> Re
 async fn run_in_cluster(histories: Vec<History>, start_s: i64) -> Result<Vec<Recording>> {
     let manager = histories.first().context("no history")?.family.manager;
     let stop = CancellationToken::new();
-    let store = store::start(store_config(), stop.clone()).await?;
-    store.ready().await;
-    let server = apiserver::start(apiserver::Config::default(), store.client(), stop.clone()).await?;
-    server.described().await;
+    let (_store, server) = start_servers(&stop).await?;
     let admin = client(&server, "admin", "system:masters");
     let of_account = move |account: &str| {
         client(&server, &format!("system:serviceaccount:kube-system:{account}"), "system:serviceaccounts")
@@ -57,6 +63,14 @@ async fn run_in_cluster(histories: Vec<History>, start_s: i64) -> Result<Vec<Rec
     tokio::spawn(controllers::run(admin.clone(), config, stop));
     // Virtual time passes only while no task has work.
     run::run(admin, histories, start_s, Duration::from_millis(manager.our_quiet_ms), async || Ok(true)).await
+}
+
+pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, ApiServer)> {
+    let store = store::start(store_config(), stop.clone()).await?;
+    store.ready().await;
+    let server = apiserver::start(apiserver::Config::default(), store.client(), stop.clone()).await?;
+    server.described().await;
+    Ok((store, server))
 }
 
 fn client(server: &ApiServer, user: &str, group: &str) -> Client {

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::cache::PendingWrite;
 use crate::kinds::Kind;
 use crate::object::{Key, object_meta};
-use crate::plan::{Access, Action, After, Event, Failure, Part, Report, Verb};
+use crate::plan::{Access, Action, After, Event, Failure, Part, Precondition, Report, Verb};
 
 /// Limit of concurrent requests of one plan. The creation of objects starts with one request and doubles the number, so
 /// that an invalid template causes few errors.
@@ -141,24 +141,24 @@ impl Executor {
                 };
                 let api = kind.api_in(&self.access.client, meta.namespace());
                 match api.delete(meta.name(), &options).await {
+                    // It was being deleted already.
                     Ok(left) if meta::of(&left).resource_version() == meta.resource_version() => {
-                        Ok(ActionResult::default()) // it was being deleted already
+                        return Ok(ActionResult::default());
                     }
-                    // Already deleted, or another object has this name; the watch will report it.
-                    Err(error) if !error.is_not_found() && !error.is_conflict() => {
+                    Ok(_) => self.report(report, &Ok((*object).clone())),
+                    // A webhook may refuse with the same codes, and then no watch would ever report a deletion.
+                    Err(error)
+                        if (error.is_not_found() || error.is_conflict())
+                            && self.is_gone(kind, &object).await => {}
+                    Err(error) => {
                         let failure = failed(Verb::Delete, &error);
                         self.report(report, &Err(error));
-                        Err(failure)
-                    }
-                    result => {
-                        if result.is_ok() {
-                            self.report(report, &Ok((*object).clone()));
-                        }
-                        let (uid, version) = (meta.uid().to_owned(), meta.resource_version().to_owned());
-                        let wait = PendingWrite::Deletion { kind, key: Key::of(&object), uid, version };
-                        Ok(ActionResult { wait: Some(wait), again: None })
+                        return Err(failure);
                     }
                 }
+                let (uid, version) = (meta.uid().to_owned(), meta.resource_version().to_owned());
+                let wait = PendingWrite::Deletion { kind, key: Key::of(&object), uid, version };
+                Ok(ActionResult { wait: Some(wait), again: None })
             }
             Action::Confirm { kind, key, expected } => {
                 match kind.api_in(&self.access.client, &key.namespace).get_opt(&key.name).await {
@@ -231,25 +231,44 @@ impl Executor {
                     uncertain |= !matches!(error, Error::Unreachable { .. });
                     tokio::time::sleep(TRY_PAUSE).await;
                 }
-                Err(error) if error.is_already_exists() && uncertain => {
-                    let meta = meta::of(&object);
-                    // The roles of some controllers allow them to create a kind, but not to read it.
-                    let field_selector = format!("metadata.name={}", meta.name());
-                    let named = ListOptions { field_selector, ..ListOptions::default() };
-                    let listed = kind.api_in(&self.access.shared, meta.namespace()).list(&named).await?;
-                    let Some(found) = listed.items.into_iter().next() else { return Err(error) };
-                    if object_meta(&found).owner_references().json()
-                        == object_meta(&object).owner_references().json()
-                    {
-                        return Ok(found);
+                // Whatever the last answer is, an earlier request may have made the object.
+                Err(error) if uncertain => {
+                    let owners = object_meta(&object).owner_references().json();
+                    match self.look_up(kind, &object).await? {
+                        Some(found) if object_meta(&found).owner_references().json() == owners => {
+                            return Ok(found);
+                        }
+                        Some(_) if generates && may_retry => uncertain = false,
+                        _ => return Err(error),
                     }
-                    if !generates {
-                        return Err(error);
-                    }
-                    uncertain = false;
                 }
                 Err(error) if error.is_already_exists() && generates && may_retry => {}
                 result => return result,
+            }
+        }
+    }
+
+    /// Whether the object was deleted, or another one has its name.
+    async fn is_gone(&self, kind: Kind, object: &Value) -> bool {
+        let gone = Precondition::Gone(meta::of(object).uid().to_owned());
+        self.look_up(kind, object).await.is_ok_and(|found| gone.holds(found.as_ref()))
+    }
+
+    /// The stored object with this one's name. Asks until the API server answers or the term ends.
+    async fn look_up(&self, kind: Kind, object: &Value) -> Result<Option<Value>, Error> {
+        let meta = meta::of(object);
+        // The roles of some controllers allow them to write a kind, but not to read it.
+        let api = kind.api_in(&self.access.shared, meta.namespace());
+        let named = ListOptions {
+            field_selector: format!("metadata.name={}", meta.name()),
+            ..ListOptions::default()
+        };
+        loop {
+            match api.list(&named).await {
+                Err(error) if error.is_transient() && self.term.holds() => {
+                    tokio::time::sleep(TRY_PAUSE).await
+                }
+                listed => return Ok(listed?.items.into_iter().next()),
             }
         }
     }

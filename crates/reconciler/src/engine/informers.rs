@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::{SelectAll, StreamExt as _, unfold};
 use futures_util::{FutureExt as _, Stream};
-use kubeclient::{ApiResource, Client, Error, Informer, InformerEvent, InformerOptions, Served};
-use tokio::sync::watch;
+use kubeclient::{ApiResource, Client, Delivery, Error, Informer, InformerEvent, InformerOptions, Served};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
@@ -37,7 +36,7 @@ pub(super) struct Source {
     pub(super) complete: bool,
 }
 
-pub(super) type Event = (Source, InformerEvent);
+pub(super) type Event = (Source, Delivery);
 
 pub(super) enum Wake {
     Event(Event),
@@ -64,7 +63,6 @@ struct Watch {
     /// Stops the informer when the kind is removed.
     _stop: DropGuard,
     kind: Option<Kind>,
-    revision: watch::Receiver<String>,
     /// Deadline for the initial list; `None` if it is complete.
     unsynced_until: Option<Instant>,
 }
@@ -119,12 +117,11 @@ impl Informers {
         let watch = Watch {
             _stop: stop.drop_guard(),
             kind: source.kind,
-            revision: informer.observed(),
             unsynced_until: Some(Instant::now() + SYNC_TIMEOUT),
         };
         self.watches.insert(key(&source), watch);
         self.events.push(Box::pin(unfold((informer, source), |(mut informer, source)| async move {
-            let event = informer.next().await?;
+            let event = informer.next_delivery().await?;
             Some(((source.clone(), event), (informer, source)))
         })));
     }
@@ -198,7 +195,7 @@ impl Informers {
 
     /// A change of a CRD or an APIService may add or remove a kind.
     fn note_event(&mut self, event: Option<Event>) -> Option<Event> {
-        if let Some((source, event)) = &event {
+        if let Some((source, Delivery { event: Some(event), .. })) = &event {
             if matches!(event, InformerEvent::Synced)
                 && let Some(watch) = self.watches.get_mut(&key(source))
             {
@@ -215,12 +212,5 @@ impl Informers {
     pub(super) fn unsynced_until(&self) -> Option<Instant> {
         let now = Instant::now();
         self.watches.values().filter_map(|watch| watch.unsynced_until).filter(|until| *until > now).max()
-    }
-
-    /// The last resource version of each watch, also from bookmarks. Events up to it may not be processed yet.
-    pub(super) fn revisions(&self) -> Vec<(Kind, String)> {
-        let known =
-            self.watches.values().filter_map(|watch| Some((watch.kind?, watch.revision.borrow().clone())));
-        known.filter(|(_, revision)| !revision.is_empty()).collect()
     }
 }

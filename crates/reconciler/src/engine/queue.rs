@@ -14,8 +14,6 @@ use crate::plan::Failure;
 const RUNNING_MAX: usize = 16;
 const BACKOFF_MS: u64 = 10;
 const BACKOFF_MS_MAX: u64 = 60_000;
-/// A key that waits longer for its writes is planned without them. Upstream's expectations expire in the same way.
-const WAIT_MS_MAX: u64 = 60_000;
 /// Number of consecutive plans, and the pause between them from then on. So a large rollout updates its status a few
 /// times per second instead of after each pod.
 const PAUSES_MS: &[(u32, u64)] = &[(200, 500), (20, 50)];
@@ -44,7 +42,6 @@ struct Item {
     changed: bool,
     due_ms: Option<u64>,
     waits: Vec<PendingWrite>,
-    waits_since_ms: u64,
     /// No plan before this time.
     pauses_until_ms: u64,
     failure: Option<Failure>,
@@ -165,7 +162,7 @@ impl Queue {
         let rounds = item.rounds;
         let pause = PAUSES_MS.iter().find(|(after, _)| rounds > *after);
         item.pauses_until_ms = now_ms + pause.map_or(0, |(_, pause_ms)| *pause_ms);
-        self.wait(task, waits, now_ms);
+        self.wait(task, waits);
     }
 
     /// Call this if an action failed. The key is planned again after a pause or a change. Returns the number of
@@ -196,28 +193,23 @@ impl Queue {
     }
 
     /// Returns a key from `next` to the queue until `release` finds its writes.
-    pub(super) fn postpone(&mut self, task: Task, now_ms: u64) {
+    pub(super) fn postpone(&mut self, task: Task) {
         let waits = self.finish(&task).map(|item| std::mem::take(&mut item.waits)).unwrap_or_default();
-        self.wait(task, waits, now_ms);
+        self.wait(task, waits);
     }
 
-    fn wait(&mut self, task: Task, waits: Vec<PendingWrite>, now_ms: u64) {
+    fn wait(&mut self, task: Task, waits: Vec<PendingWrite>) {
         let item = self.items.entry(task.clone()).or_default();
         item.state = State::Waiting;
-        (item.waits, item.waits_since_ms) = (waits, now_ms);
+        item.waits = waits;
         self.waiting.insert(task);
-    }
-
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
     }
 
     /// Marks waiting keys as ready whose writes have arrived.
     pub(super) fn release(&mut self, now_ms: u64, has_arrived: impl Fn(&PendingWrite) -> bool) {
         let is_released = |task: &&Task| {
             let Some(item) = self.items.get(*task) else { return true };
-            item.pauses_until_ms <= now_ms
-                && (item.waits.iter().all(&has_arrived) || item.waits_since_ms + WAIT_MS_MAX < now_ms)
+            item.pauses_until_ms <= now_ms && item.waits.iter().all(&has_arrived)
         };
         let released: Vec<Task> = self.waiting.iter().filter(is_released).cloned().collect();
         for task in released {
@@ -286,7 +278,7 @@ mod tests {
         queue.done(task(0, "a"), vec![wait], true, 0);
         queue.add(task(0, "a"));
         assert_eq!(next(&mut queue), "-");
-        queue.release(0, |_| false);
+        queue.release(3_600_000, |_| false);
         assert_eq!(next(&mut queue), "-");
         queue.release(0, |_| true);
         assert_eq!(next(&mut queue), "a0");
