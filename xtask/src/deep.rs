@@ -63,6 +63,11 @@ const SUITES: &[Suite] = &[
         script: "tests/clients/etcd-e2e/e2e-3.4.sh; tests/clients/etcd-e2e/common-3.6.sh",
     },
     Suite {
+        name: "envtest",
+        about: "controller-runtime's own tests",
+        script: "tests/clients/controller-runtime.sh target/debug/binnacle target/clients/kubernetes/bin/kubectl",
+    },
+    Suite {
         name: "differential",
         about: "random calls to ours and to etcd, from a seed that is new with each commit",
         script: r#"seed=$((16#$(git rev-parse --short=7 HEAD)))
