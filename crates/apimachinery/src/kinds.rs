@@ -216,6 +216,14 @@ impl Resource {
         }
     }
 
+    /// Like `read_changed`, for the result of a server-side apply.
+    pub fn read_applied(&self, value: &mut Value, known: &Value) -> Result<Vec<String>, ReadError> {
+        match &self.custom {
+            Some(custom) => structural::object::read_applied(custom.schema(), value),
+            None => self.read_changed(value, known),
+        }
+    }
+
     /// Whether objects have a protobuf form that clients know. Our own group has none that is published.
     pub fn has_protobuf(&self) -> bool {
         self.custom.is_none() && self.group != "scheduling.binnacle.dev"

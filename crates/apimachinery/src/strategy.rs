@@ -194,6 +194,10 @@ pub struct Options {
     pub(crate) update_warnings: UpdateWarnings,
     /// For a version that is served but not stored
     pub(crate) conversion: Option<Conversion>,
+    /// The way to the stored version and back adds and removes fields, and a field manager owns what comes back
+    pub is_owned_as_converted: bool,
+    /// A field whose gate is off makes a new generation although it is dropped
+    pub counts_dropped_fields: bool,
     /// False spares writes to `/status` the defaults outside of the status
     pub status_has_defaults: bool,
     /// The fields that lead to the pod spec, for pods and kinds with a pod template
@@ -242,6 +246,8 @@ impl Options {
         generation: Generation::Spec,
         update_warnings: UpdateWarnings::OnNewGeneration,
         conversion: None,
+        is_owned_as_converted: false,
+        counts_dropped_fields: false,
         status_has_defaults: true,
         pod_spec_path: None,
         configures_admission: false,

@@ -124,7 +124,8 @@ pub(crate) async fn create_system_objects(server: ApiServer) {
         meta::of_mut(&mut value).set_type(&resource.api_version(), &resource.kind);
         let (server, caller) = (&server, &caller);
         creates.push(async move {
-            let write = Write::by_server(caller, resource, "", "");
+            let manager = system_objects::manager(group).to_owned();
+            let write = Write { manager, ..Write::by_server(caller, resource, "", "") };
             match server.registry().create(&write, value).await {
                 Err(status) if status.code != 409 => {
                     warn!(%status, "failed to create a system object");
@@ -190,7 +191,10 @@ async fn create_together(server: &ApiServer) -> Result<bool, EnsureError> {
         write("rbac.authorization.k8s.io", plural, namespace, value)
     });
     let system = system_objects::all(server.config()).into_iter();
-    let system = system.filter_map(|SystemObject { group, plural, value }| write(group, plural, "", value));
+    let system = system.filter_map(|SystemObject { group, plural, value }| {
+        let (write, value) = write(group, plural, "", value)?;
+        Some((Write { manager: system_objects::manager(group).to_owned(), ..write }, value))
+    });
     let others = policy.chain(system).collect();
     registry.create_together(others).await.map_err(EnsureError::Create)
 }

@@ -82,7 +82,6 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
         return Err(Status::no_such_resource());
     }
     let verb = info.verb.clone();
-    let is_ending = request.catalog().is_ending(&resource);
     let name = info.parts.get(1).cloned().unwrap_or_default();
     let call = Call {
         server,
@@ -107,11 +106,6 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
         "list" if verbs.list => read::list(call).await,
         "watch" if verbs.watch => watch::watch(call).await,
         "create" if is_bindings(&resource) => subresource::bind(call).await,
-        "create" if is_ending => {
-            let mut status = Status::method_not_allowed(group_resource(&resource), &verb);
-            status.message = format!("{verb} not allowed while custom resource definition is terminating");
-            Err(status)
-        }
         "create" if verbs.create => write::create(call).await,
         "update" if verbs.update => write::update(call).await,
         "patch" if verbs.patch => patch::patch(call).await,

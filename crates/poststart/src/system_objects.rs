@@ -19,6 +19,8 @@ pub struct SystemObject {
     pub value: Value,
 }
 
+const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io";
+
 /// Priority of a group, and the version of it that differs from 15.
 const GROUP_PRIORITIES: &[(&str, i32)] = &[
     ("", 18000),
@@ -52,10 +54,18 @@ pub fn all(config: &Config) -> Vec<SystemObject> {
     for (plural, objects) in
         [("prioritylevelconfigurations", priority_levels()), ("flowschemas", flow_schemas())]
     {
-        let group = "flowcontrol.apiserver.k8s.io";
-        all.extend(objects.into_iter().map(|value| SystemObject { plural, group, value }));
+        all.extend(objects.into_iter().map(|value| SystemObject { plural, group: FLOW_CONTROL, value }));
     }
     all
+}
+
+/// The field manager of a group's system objects.
+pub fn manager(group: &str) -> &'static str {
+    if group == FLOW_CONTROL {
+        "api-priority-and-fairness-config-producer-v1"
+    } else {
+        storage::ownership::SERVER_MANAGER
+    }
 }
 
 fn api_services(served: &Catalog) -> Vec<SystemObject> {

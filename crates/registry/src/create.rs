@@ -45,6 +45,10 @@ impl Registry {
         begin(write, &mut value);
         let sent = meta::of(&value);
         let asked = if sent.name().is_empty() { sent.generate_name() } else { sent.name() }.to_owned();
+        if write.resource.custom.is_some() && self.cacher().catalog().is_ending(write.resource) {
+            let why = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(group_resource(write.resource), sent.name(), why));
+        }
         let attributes = self.attributes(write, Operation::Create, &asked, None);
         self.mutate_new(&attributes, &mut value).await?;
         crate::escalation::check(&self.environment, write, name_in_path, &value, None).await?;

@@ -217,11 +217,19 @@ impl Registry {
         let mut new = if custom { new } else { to_storage(resource, new) };
         let config = self.config();
         let gates = config.feature_gates.gates();
-        crate::disabled_fields::drop_disabled(gates, stored, &mut new, Some(before.value()));
+        let drop_disabled =
+            |new: &mut Value| crate::disabled_fields::drop_disabled(gates, stored, new, Some(before.value()));
+        let drops_last = stored.options().counts_dropped_fields;
+        if !drops_last {
+            drop_disabled(&mut new);
+        }
         if part == Part::Resize {
             crate::disabled_fields::drop_disabled_resize(gates, &mut new, before.value());
         }
         rest::prepare_update(write.ruled_by(), part, &mut new, before.value(), &write.context());
+        if drops_last {
+            drop_disabled(&mut new);
+        }
         let known = if custom { shown.value() } else { old.value() };
         let mut errors = Vec::new();
         let extension = Extension::of(stored);

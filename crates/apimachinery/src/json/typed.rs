@@ -10,6 +10,16 @@ use crate::{Object, Value, quantity, time};
 /// Most values that are added to one document: `{}` in a list can stand for a struct of a hundred times its size.
 const ZEROS_MAX: usize = 200_000;
 
+/// Types and fields in which validation refuses an empty list or map, but not an absent one. Elsewhere the two are the
+/// same here.
+const REFUSED_IF_EMPTY: &[(&str, &str)] = &[
+    ("apiextensions.v1.JSONSchemaProps", "dependencies"),
+    ("autoscaling.v2.HPAScalingRules", "policies"),
+    ("core.v1.EphemeralContainer", "ports"),
+    ("core.v1.EphemeralContainer", "resizePolicy"),
+    ("core.v1.EphemeralContainer", "restartPolicyRules"),
+];
+
 /// The tree does not fit the type. The texts are those of Go's decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TypeError {
@@ -116,7 +126,8 @@ impl<'a> Walk<'a> {
         prefix(&mut self.unknown, from, |inner| member(name, inner));
         // An empty list comes back as null.
         let list = matches!(field.kind, Kind::Array(_) | Kind::Map(_) | Kind::Bytes);
-        Ok(field.pointer || field.keep_empty && !list || !is_empty(field, value))
+        let stays = field.pointer || field.keep_empty && !list || !is_empty(field, value);
+        Ok(stays || list && REFUSED_IF_EMPTY.contains(&(type_.name, field.name)))
     }
 
     fn value(&mut self, kind: &Kind, value: &mut Value) -> Result<(), TypeError> {

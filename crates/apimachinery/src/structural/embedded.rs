@@ -178,6 +178,15 @@ fn validate_resource(members: &Object, path: &Path<'_>, errors: &mut Vec<FieldEr
         given.generate_name().format(|prefix| names::path_segment(&format!("{prefix}a")));
         given.name().format(names::path_segment);
         given.namespace().format(names::dns1123_label);
+        for entry in given.managed_fields() {
+            let (operation, type_) = (entry.operation(), entry.fields_type());
+            if !["Apply", "Update"].contains(&operation.text()) {
+                operation.invalid_as(operation.text(), "must be `Apply` or `Update`");
+            }
+            if !["", "FieldsV1"].contains(&type_.text()) {
+                type_.invalid("must be `FieldsV1`");
+            }
+        }
     });
     found.iter_mut().for_each(|error| error.field.insert_str(0, "metadata."));
     found.extend(common_metadata(metadata));

@@ -44,6 +44,12 @@ pub struct ScalePaths {
 /// Converts a request's body to the stored form: without unknown members and unnecessary nulls, and with typed
 /// metadata. Returns warnings such as `unknown field "spec.color"`, which strict decoding treats as errors.
 pub fn read(schema: &Schema, object: &mut Value) -> Result<Vec<String>, ReadError> {
+    prune::drop_nulls(Some(schema), object);
+    read_applied(schema, object)
+}
+
+/// Like `read`, for the result of a server-side apply. Its nulls stay, and validation refuses those without a default.
+pub(crate) fn read_applied(schema: &Schema, object: &mut Value) -> Result<Vec<String>, ReadError> {
     let unknown = read_with(schema, object, OnInvalidMetadata::Refuse)?;
     Ok(unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
 }
@@ -57,6 +63,7 @@ pub fn read_stored(schema: &Schema, object: &mut Value) {
 /// Prunes the result of a conversion with the schema of its new version. It does not get that version's defaults.
 pub fn read_converted(schema: &Schema, object: &mut Value) {
     let fields = managed_fields::take(object);
+    prune::drop_nulls(Some(schema), object);
     // Cannot fail, because invalid metadata is dropped.
     _ = read_with(schema, object, OnInvalidMetadata::Drop);
     managed_fields::put_back(object, fields);
@@ -78,7 +85,6 @@ fn read_with(
         unknown.extend(paths.iter().map(|path| json::member("metadata", path)));
     }
     unknown.extend(prune::prune(schema, object, true));
-    prune::drop_nulls(Some(schema), object);
     let mut below = Vec::new();
     embedded::read(schema, object, on_invalid, &mut below)?;
     below.sort();

@@ -122,7 +122,7 @@ fn merged(write: &Write<'_>, current: Option<&Value>, config: &Value, force: boo
         .map_err(|error| error.to_status())?;
     // The configuration was already checked; this normalizes its values.
     let fields = managed_fields::take(&mut value);
-    resource.read_changed(&mut value, &live).map_err(|error| Status::bad_request(error.to_string()))?;
+    resource.read_applied(&mut value, &live).map_err(|error| Status::bad_request(error.to_string()))?;
     managed_fields::put_back(&mut value, fields);
     Ok(value)
 }

@@ -161,7 +161,7 @@ async fn objects_are_there_before_their_definition_and_go_with_it() {
     until(&server, WIDGETS, |_, bytes| names(&serde_json::from_slice(bytes).unwrap()) == ["held"]).await;
     assert_eq!(
         server.post(WIDGETS, &widget("new", json!({}))).await.code,
-        405,
+        403,
         "nothing is created any more"
     );
     let released =

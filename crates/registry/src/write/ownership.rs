@@ -3,10 +3,10 @@
 //! A manager owns fields in the version of its request, whatever the stored version is.
 //! Not here: computing ownership (apimachinery), the apply request (endpoints).
 
-use apimachinery::Value;
-use apimachinery::meta;
+use apimachinery::kinds::{from_storage, to_storage};
 use apimachinery::patch::apply::{self, Versions};
 use apimachinery::rest::scale;
+use apimachinery::{Value, managed_fields, meta};
 use outbound::Webhooks;
 use storage::ownership::of_write;
 
@@ -28,6 +28,7 @@ impl Write<'_> {
     /// kind with one version. Both objects are in the client's version.
     pub fn record(&self, old: &Value, new: &mut Value) {
         if !self.applies {
+            self.convert_there_and_back(new);
             apply::record_update(self.ownership(&self.resource.api_version()), old, new);
         }
     }
@@ -37,6 +38,7 @@ impl Write<'_> {
         if self.applies {
             return;
         }
+        self.convert_there_and_back(new);
         // A Scale contains only the owner of the replicas; without one it has no managed fields.
         let tracked = self.subresource != "scale"
             || self.with_versions(|versions| {
@@ -57,6 +59,14 @@ impl Write<'_> {
             // As upstream, the write goes on.
             tracing::warn!(error = %status.message, "failed to convert an object for its field managers");
             apply::record_update(self.ownership(&api_version), old, new);
+        }
+    }
+
+    fn convert_there_and_back(&self, new: &mut Value) {
+        if self.resource.options().is_owned_as_converted {
+            let fields = managed_fields::take(new);
+            *new = from_storage(self.resource, to_storage(self.resource, new.take()));
+            managed_fields::put_back(new, fields);
         }
     }
 }

@@ -270,7 +270,7 @@ def versions(session: Session) -> None:
         "apply in v2", "PATCH", kind.collection("v2") + "/a?fieldManager=m", D(other, metadata=D(name="a")), APPLY
     )
     session.update(kind.url, {f"{ROOT}.properties.spec.properties.later": D(INTEGER, default=1)})
-    session.until("defaulted", "GET", kind.collection(), None, lambda each: "later" in each.body["items"][0]["spec"])
+    session.until("defaulted", "GET", kind.collection(), None, lambda each: "'later'" in str(each.body))
 
 
 @area.script

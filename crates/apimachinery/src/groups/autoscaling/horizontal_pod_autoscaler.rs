@@ -93,8 +93,12 @@ pub(crate) struct HorizontalPodAutoscalerV1Strategy;
 impl<'a> Strategy<'a> for HorizontalPodAutoscalerV1Strategy {
     type Object = HorizontalPodAutoscaler<'a>;
 
-    const OPTIONS: Options =
-        Options { conversion: Some(conversion::V1), prefix_check: PrefixCheck::OnCreate, ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        conversion: Some(conversion::V1),
+        is_owned_as_converted: true,
+        prefix_check: PrefixCheck::OnCreate,
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = HorizontalPodAutoscalerStrategy::COLUMNS;
 
     fn validate(autoscaler: HorizontalPodAutoscalerAt<'_>, old: Option<HorizontalPodAutoscaler<'_>>) {

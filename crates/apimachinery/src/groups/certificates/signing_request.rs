@@ -59,7 +59,7 @@ impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
     type Object = CertificateSigningRequest<'a>;
 
     const OPTIONS: Options =
-        Options { name_format: |_| Vec::new(), reset_fields: &[&["spec"], &["status"]], ..Options::DEFAULT };
+        Options { name_format: crate::names::path_segment, reset_fields: &[&["spec"], &["status"]], ..Options::DEFAULT };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         AGE,

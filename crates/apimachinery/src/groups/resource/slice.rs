@@ -38,6 +38,7 @@ impl<'a> Strategy<'a> for ResourceSliceStrategy {
     const OPTIONS: Options = Options {
         update_warnings: UpdateWarnings::Always,
         returns_deleted_object: true,
+        counts_dropped_fields: true,
         prefix_check: PrefixCheck::OnCreate,
         unknown_selector: |field| {
             format!("field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {field}")

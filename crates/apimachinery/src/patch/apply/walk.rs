@@ -327,7 +327,8 @@ fn merge_items<'s>(view: View<'s>, shape: Shape<'s>, live: &[Value], config: &[V
     merged
 }
 
-/// The value without the fields of the set; `None` when nothing is left of a map or list that had something.
+/// The value without the fields of the set; `None` when nothing is left of a map or list that had something. A member
+/// that is emptied becomes null.
 pub(super) fn remove<'s>(view: View<'s>, shape: Shape<'s>, value: &Value, gone: &FieldSet) -> Option<Value> {
     match parts(shape, Some(value)) {
         Parts::Map(Some(fields)) if !fields.is_empty() => {
@@ -338,7 +339,7 @@ pub(super) fn remove<'s>(view: View<'s>, shape: Shape<'s>, value: &Value, gone: 
                 }
                 let below = view.member(shape, name).unwrap_or(Shape::Leaf);
                 let value = match gone.children.get(&step) {
-                    Some(gone) => remove(view, below, value, gone)?,
+                    Some(gone) => remove(view, below, value, gone).unwrap_or(Value::Null),
                     None => value.clone(),
                 };
                 Some((name.clone(), value))
