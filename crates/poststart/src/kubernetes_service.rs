@@ -1,8 +1,10 @@
 //! Creates the service `kubernetes` in namespace `default`, through which pods reach this API, and its ServiceCIDR.
 //!
 //! Invariant: it can run repeatedly, and on several members at once, without changing correct objects. Each member adds
-//! its own address.
-//! Not here: namespaces and roles (crates/apiserver); removing the address of a member that has left.
+//! its own address, and removes those of members that have stopped.
+//! Not here: namespaces and roles (crates/apiserver).
+
+mod leases;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +13,9 @@ use std::time::Duration;
 use apimachinery::cidr::{Family, Range, ServiceRanges};
 use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
-use apimachinery::views::corev1::{EndpointSubset, Endpoints, EndpointsMut, Service, ServiceMut};
+use apimachinery::views::corev1::{
+    EndpointSubset, EndpointSubsetMut, Endpoints, EndpointsMut, Service, ServiceMut,
+};
 use apimachinery::views::discoveryv1::{Endpoint, EndpointSlice, EndpointSliceMut};
 use apimachinery::views::networkingv1::{ServiceCIDR, ServiceCIDRMut};
 use apimachinery::views::{View, ViewMut};
@@ -42,7 +46,17 @@ pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
         find(group, plural).is_ok_and(|resource| registry.cacher().cached(resource, item).is_none())
     };
     let item = format!("{NAMESPACE}/{NAME}");
-    while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+    // An address that nobody has chosen may be shared by servers that know nothing of each other.
+    let holds_lease =
+        config.publishes_endpoints && config.advertise_address.is_some() && !advertised.is_loopback();
+    loop {
+        if holds_lease && let Some(Err(error)) = shutdown.run_until_cancelled(follow_leases(&registry)).await
+        {
+            warn!(%error, "failed to update the endpoints of the Service kubernetes, retrying");
+        }
+        if shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
+            return;
+        }
         if lacks(GROUP, "servicecidrs", DEFAULT_NAME)
             && let Err(error) = ensure_range(&registry).await
         {
@@ -56,6 +70,11 @@ pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
             warn!(%error, "failed to create the Service kubernetes, retrying");
         }
     }
+}
+
+async fn follow_leases(registry: &Registry) -> Result<(), Status> {
+    let living = leases::renew(registry.storage(), registry.config().advertised()).await?;
+    ensure_without(registry, &|address| !address.parse().is_ok_and(|address| living.contains(&address))).await
 }
 
 pub(crate) fn service_cidr(ranges: &ServiceRanges) -> Value {
@@ -95,6 +114,16 @@ pub async fn ensure_range(registry: &Registry) -> Result<(), Status> {
 }
 
 pub async fn ensure(registry: &Registry) -> Result<(), Status> {
+    let own = registry.config().advertised();
+    // A loopback address is usable only while all members run on one machine.
+    let is_loopback = |text: &str| text.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    ensure_without(registry, &|address| is_loopback(address) && !own.is_loopback()).await
+}
+
+/// Tells which addresses of other servers must go.
+type IsGone<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
+async fn ensure_without(registry: &Registry, is_gone: IsGone<'_>) -> Result<(), Status> {
     let config = registry.config();
     let address = config.advertised().to_string();
     let port = config.secure_port;
@@ -137,25 +166,30 @@ pub async fn ensure(registry: &Registry) -> Result<(), Status> {
         "subsets": [subset],
     });
     let complete = |current: &Value| {
-        let mut subsets = Endpoints::of(current).subsets().as_slice().to_vec();
-        let before = subsets.len();
-        subsets.retain(|subset| {
-            !EndpointSubset::of(subset)
-                .addresses()
-                .first()
-                .is_some_and(|first| is_unreachable(first.ip(), &address))
-        });
-        let known = subsets.contains(&subset);
-        if known && subsets.len() == before {
+        let stored = Endpoints::of(current).subsets();
+        // kube-apiserver puts all addresses into one subset.
+        let living = |subset: EndpointSubset<'_>| {
+            let addresses = subset.addresses().iter().filter(|known| !is_gone(known.ip()));
+            let addresses: Vec<Value> = addresses.map(|known| known.json().clone()).collect();
+            let mut subset = Some(subset.json().clone()).filter(|_| !addresses.is_empty())?;
+            EndpointSubsetMut::of(&mut subset).addresses().set_json(addresses.into());
+            Some(subset)
+        };
+        let mut subsets: Vec<Value> = stored.iter().filter_map(living).collect();
+        let has_own = |known: EndpointSubset<'_>| {
+            known.addresses().iter().any(|known| known.ip() == address)
+                && known.ports().iter().any(|known| known.port() == i64::from(port))
+        };
+        subsets.extend((!stored.iter().any(has_own)).then(|| subset.clone()));
+        if subsets == stored.as_slice() {
             return None;
         }
-        subsets.extend((!known).then(|| subset.clone()));
         let mut new = current.clone();
         EndpointsMut::of(&mut new).subsets().set_json(subsets.into());
         Some(new)
     };
     let endpoints = create_or_update(registry, find("", "endpoints")?, endpoints, &complete);
-    tokio::try_join!(service, endpoints, ensure_slice(registry, &address, port)).map(|_| ())
+    tokio::try_join!(service, endpoints, ensure_slice(registry, &address, port, is_gone)).map(|_| ())
 }
 
 /// The service of type NodePort with this port, or without one of type ClusterIP; `None` if it is so already.
@@ -178,7 +212,12 @@ fn with_node_port(service: &Value, node_port: Option<u16>) -> Option<Value> {
 }
 
 /// A slice has one family and one list of ports, so a member that differs from the first one needs its own slice.
-async fn ensure_slice(registry: &Registry, address: &str, port: u16) -> Result<(), Status> {
+async fn ensure_slice(
+    registry: &Registry,
+    address: &str,
+    port: u16,
+    is_gone: IsGone<'_>,
+) -> Result<(), Status> {
     let slices = find("discovery.k8s.io", "endpointslices")?;
     let slice = |name: &str| {
         json!({
@@ -202,9 +241,7 @@ async fn ensure_slice(registry: &Registry, address: &str, port: u16) -> Result<(
     create_or_update(registry, slices, slice(&name), &|current| {
         let mut endpoints = EndpointSlice::of(current).endpoints().as_slice().to_vec();
         let before = endpoints.len();
-        endpoints.retain(|endpoint| {
-            !Endpoint::of(endpoint).addresses().first().is_some_and(|first| is_unreachable(first, address))
-        });
+        endpoints.retain(|endpoint| !Endpoint::of(endpoint).addresses().first().is_some_and(is_gone));
         let known = endpoints.iter().any(|endpoint| Endpoint::of(endpoint).addresses().iter().eq([address]));
         if known && endpoints.len() == before || !fits(current) {
             return None;
@@ -215,12 +252,6 @@ async fn ensure_slice(registry: &Registry, address: &str, port: u16) -> Result<(
         Some(new)
     })
     .await
-}
-
-/// A loopback address is usable only while all members run on one machine.
-fn is_unreachable(known: &str, own: &str) -> bool {
-    let is_loopback = |text: &str| text.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    is_loopback(known) && !is_loopback(own)
 }
 
 fn find(group: &str, plural: &str) -> Result<&'static Arc<Resource>, Status> {

@@ -107,6 +107,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "flowcontrol",
             "registry",
             "storage",
+            "wire",
         ],
     ),
     (

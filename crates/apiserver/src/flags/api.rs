@@ -47,8 +47,8 @@ pub(super) struct ApiFlags {
     /// Makes the Service kubernetes of type NodePort, with this port; 0 is ClusterIP
     #[arg(long, default_value_t = 0)]
     kubernetes_service_node_port: u16,
-    /// none leaves the endpoints of the Service kubernetes alone. With lease and master-count, as without the flag,
-    /// each server adds its address, and none is removed
+    /// none leaves the endpoints of the Service kubernetes alone. With lease, as without the flag, each server adds its
+    /// address; with --advertise-address it also removes those of servers that have stopped
     #[arg(long)]
     endpoint_reconciler_type: Option<String>,
 }
@@ -117,13 +117,11 @@ fn switches(
 
 fn publishes_endpoints(reconciler: Option<&str>, warnings: &mut Vec<String>) -> Result<bool, ConfigError> {
     match reconciler {
-        None => Ok(true),
+        None | Some("lease") => Ok(true),
         Some("none") => Ok(false),
-        Some(name @ ("lease" | "master-count")) => {
-            warnings.push(format!(
-                "--endpoint-reconciler-type={name} is honoured in part: each server adds its address to the Service \
-                 kubernetes, but the address of one that has stopped is not removed"
-            ));
+        Some("master-count") => {
+            warnings
+                .push("--endpoint-reconciler-type=master-count is not honoured: it acts as lease".to_owned());
             Ok(true)
         }
         Some(other) => Err(invalid("endpoint-reconciler-type", other, "must be lease, master-count or none")),
