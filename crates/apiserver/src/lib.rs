@@ -37,6 +37,6 @@ pub use server::ServeError;
 pub use server::starting::while_starting;
 pub use start::{start, start_with_stores};
 pub use start_error::StartError;
-pub use state::ApiServer;
+pub use state::{ApiServer, Handler, MountedRequest};
 pub use storage::StoreClients;
 pub use tls::server_config;

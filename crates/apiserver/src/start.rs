@@ -1,6 +1,6 @@
 //! Puts the layers together, and starts the server's own controllers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aggregation::Aggregation;
 use apiconfig::Config;
@@ -86,6 +86,7 @@ async fn start_unboxed(
         tasks,
         draining: shutdown.child_token(),
         system_objects_created: CancellationToken::new(),
+        mounted: OnceLock::new(),
     }));
     tokio::select! {
         ensured = default_objects::ensure(&server) => ensured?,

@@ -1,14 +1,17 @@
 //! The layers of a running server. Only the chain and the endpoints see them all; no layer sees this.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aggregation::Aggregation;
 use apiconfig::Config;
+use apimachinery::Value;
+use apimachinery::status::Status;
 use apirequest::metrics::Metrics;
 use audit::Audit;
 use auth::authn::Authenticator;
 use auth::authz::Authorizer;
 use flowcontrol::FlowControl;
+use futures_util::future::BoxFuture;
 use proxy::Proxies;
 use registry::Registry;
 use storage::Cacher;
@@ -39,9 +42,30 @@ pub(crate) struct Layers {
     pub(crate) draining: CancellationToken,
     /// Cancelled when they exist.
     pub(crate) system_objects_created: CancellationToken,
+    pub(crate) mounted: OnceLock<(&'static str, Handler)>,
+}
+
+/// Answers the requests below a prefix; see [`ApiServer::mount`].
+pub type Handler = Box<dyn Fn(MountedRequest) -> BoxFuture<'static, Result<Value, Status>> + Send + Sync>;
+
+/// A request that has been authenticated, and authorized as a non-resource URL.
+#[non_exhaustive]
+pub struct MountedRequest {
+    pub server: ApiServer,
+    pub method: http::Method,
+    /// Without the prefix.
+    pub path: String,
+    pub user: String,
+    /// Null if there is none. The audit log has neither it nor the response.
+    pub body: Value,
 }
 
 impl ApiServer {
+    /// Lets the program around this server answer the paths that begin with `prefix`. Only the first call counts.
+    pub fn mount(&self, prefix: &'static str, handler: Handler) {
+        self.0.mounted.get_or_init(|| (prefix, handler));
+    }
+
     /// Resolves when the system objects exist: APIServices, PriorityClasses, the ServiceCIDR, FlowSchemas.
     pub async fn described(&self) {
         self.0.system_objects_created.cancelled().await;

@@ -193,9 +193,14 @@ impl Context {
         self.0.state.lock().authentication_failure = Some(message);
     }
 
+    /// For a request or a response that holds keys: no policy records their bodies.
+    pub fn withhold_bodies(&self) {
+        self.0.state.lock().withholds_bodies = true;
+    }
+
     /// Adds the body, if the policy records it.
     pub fn note_body(&self, media_type: impl FnOnce() -> String, bytes: &Bytes) {
-        if self.records_bodies() {
+        if self.records_bodies() && !self.0.state.lock().withholds_bodies {
             self.0.state.lock().request_body = Some(Payload::new(media_type(), bytes.clone()));
         }
     }
@@ -209,7 +214,7 @@ impl Context {
 
     /// Records the response and returns it unchanged. Call this before the response is compressed.
     pub async fn note_response(&self, response: Response<Body>) -> Response<Body> {
-        if !self.records_responses() {
+        if !self.records_responses() || self.0.state.lock().withholds_bodies {
             return response;
         }
         let (response, payload) = Payload::of_response(response).await;

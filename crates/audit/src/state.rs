@@ -28,6 +28,7 @@ pub(crate) struct State {
     pub(crate) request_body: Option<Payload>,
     pub(crate) response_body: Option<Payload>,
     pub(crate) panicked: bool,
+    pub(crate) withholds_bodies: bool,
     pub(crate) closed: bool,
 }
 

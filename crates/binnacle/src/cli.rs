@@ -5,12 +5,14 @@
 //! them; they are listed here so that `--help` shows them.
 
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use apimachinery::cidr::ServiceRanges;
 use apimachinery::version::{Release, ReleaseError};
 use clap::{Args, Parser, Subcommand};
+use serde::{Deserialize, Serialize};
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
 const HELP: &str = "\
@@ -18,6 +20,7 @@ const HELP: &str = "\
 Start here:
   binnacle up --nodes 3       A whole control plane on this machine; it prints what to type next
   binnacle local-cluster      Three members that survive the loss of one
+  binnacle up --advertise IP  The first of several machines; it prints the command for the others
   binnacle top                What runs in them, live
   binnacle help up            The flags of a command
 
@@ -43,6 +46,12 @@ pub(crate) enum Command {
     Up(Up),
     /// Run a three-member cluster as local processes, each with store, API server, scheduler and controllers
     LocalCluster(LocalCluster),
+    /// List and remove the machines of a control plane, and make tokens with which more of them join
+    Member(Member),
+    /// Print a script that prepares a machine's kubelet for joining the cluster: `binnacle node-config | ssh NODE sh`
+    NodeConfig(NodeConfig),
+    /// Check the members, their disks, clocks and certificates, and the webhooks; say what to do about each problem
+    Doctor(Doctor),
     /// Show why a pod was placed on its node, or why it is pending
     Explain(Explain),
     /// Show a cluster live in the browser; `up` and `local-cluster` do it by themselves
@@ -72,9 +81,6 @@ pub(crate) enum Command {
     Completion(Completion),
     /// Write the manual pages into a folder: `binnacle manual ~/.local/share/man/man1`
     Manual(Manual),
-    /// One member of `local-cluster`; started by it
-    #[command(hide = true)]
-    Member(Member),
 }
 
 /// Arguments that the subcommand's own crate parses.
@@ -95,33 +101,48 @@ pub(crate) struct Manual {
     pub(crate) folder: PathBuf,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
+#[command(after_help = "The folder remembers the flags, so a later start needs only --dir.")]
 pub(crate) struct Up {
     /// Folder of the data, certificates and admin.kubeconfig; made if missing
     #[arg(long, default_value = "binnacle-data")]
     pub(crate) dir: PathBuf,
-    /// Simulated nodes: they keep their Lease and move pods to Running [default: as in the last start, at first 0]
+    /// Simulated nodes: they keep their Lease and move pods to Running [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=5000))]
     pub(crate) nodes: Option<u16>,
-    /// Addresses of Services: a CIDR, or one of each IP family [default: as in the last start, at first 10.0.0.0/16]
+    /// Addresses of Services: a CIDR, or one of each IP family [default: 10.0.0.0/16]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
-    /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
-    #[arg(long, default_value = "*", allow_hyphen_values = true)]
-    pub(crate) controllers: controllers::Selection,
+    /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one [default: *]
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) controllers: Option<controllers::Selection>,
     /// The release of Kubernetes whose API is served, from 1.34 on [default: the newest]
     #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
-    #[arg(default_value = "", hide_default_value = true)]
-    pub(crate) emulated_version: Release,
-    /// Where the API server listens (HTTPS): ADDRESS:PORT, or a port of localhost
-    #[arg(long, default_value = API, value_parser = address)]
-    pub(crate) api: SocketAddr,
-    /// Where the store listens for etcd clients (HTTP)
-    #[arg(long, default_value = STORE, value_parser = address)]
-    pub(crate) store: SocketAddr,
-    /// Where the store listens for peers
-    #[arg(long, default_value = PEER, value_parser = address)]
-    pub(crate) peer: SocketAddr,
+    pub(crate) emulated_version: Option<Release>,
+    /// Where the API server listens (HTTPS): ADDRESS:PORT, or a port; 0 is a free one [default: 127.0.0.1:6443]
+    #[arg(long, value_parser = address)]
+    pub(crate) api: Option<SocketAddr>,
+    /// Where the store listens for etcd clients [default: 127.0.0.1:2379]
+    #[arg(long, value_parser = address)]
+    pub(crate) store: Option<SocketAddr>,
+    /// Where the store listens for peers [default: 127.0.0.1:2380]
+    #[arg(long, value_parser = address)]
+    pub(crate) peer: Option<SocketAddr>,
+    /// The IP address at which other machines reach this one. All ports then listen beyond loopback, with TLS
+    #[arg(long, value_name = "IP", value_parser = own_address)]
+    pub(crate) advertise: Option<IpAddr>,
+    /// Become a member of the control plane whose API server has this URL. A folder that has joined ignores it
+    #[arg(long, value_name = "URL", conflicts_with = "encrypt_secrets")]
+    pub(crate) join: Option<String>,
+    /// For --join, as printed by `up --advertise` or `member token`
+    #[arg(long, env = "BINNACLE_TOKEN", hide_env_values = true)]
+    pub(crate) token: Option<String>,
+    /// Encrypt Secrets in the store, with a key in the folder. Members that join later get the key
+    #[arg(long)]
+    pub(crate) encrypt_secrets: bool,
+    /// YAML file with flags of the parts, in the sections apiserver, store, scheduler and controllers
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     /// More names and addresses by which clients reach the API server, for its certificate
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = host_name)]
     pub(crate) tls_san: Vec<String>,
@@ -131,15 +152,12 @@ pub(crate) struct Up {
 }
 
 /// Where the status page listens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum PageAddress {
     Off,
     At(SocketAddr),
 }
-
-pub(crate) const API: &str = "127.0.0.1:6443";
-pub(crate) const STORE: &str = "127.0.0.1:2379";
-pub(crate) const PEER: &str = "127.0.0.1:2380";
 
 #[derive(Debug, Args)]
 pub(crate) struct LocalCluster {
@@ -188,7 +206,7 @@ pub(crate) struct StatusPage {
     /// [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Client URLs of the store's members, to show them, too
+    /// Client URLs of the store's members [default: the API server is asked]
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     pub(crate) endpoints: Vec<String>,
 }
@@ -204,7 +222,7 @@ pub(crate) struct Top {
     /// Context of the kubeconfig [default: its current context]
     #[arg(long)]
     pub(crate) context: Option<String>,
-    /// Client URLs of the store's members [default: http://localhost:2379, if the API server is on this machine]
+    /// Client URLs of the store's members [default: the API server is asked]
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     pub(crate) endpoints: Vec<String>,
 }
@@ -232,30 +250,100 @@ pub(crate) struct Explain {
     pub(crate) json: bool,
 }
 
+/// The cluster that a command talks to.
 #[derive(Debug, Args)]
+pub(crate) struct Access {
+    /// Kubeconfig file [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]
+    #[arg(long, global = true)]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context, and then the other members]
+    #[arg(long, global = true)]
+    pub(crate) context: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true, subcommand_negates_reqs = true)]
 pub(crate) struct Member {
-    #[arg(long)]
+    #[command(subcommand)]
+    pub(crate) action: Option<MemberAction>,
+    #[command(flatten)]
+    pub(crate) access: Access,
+    #[command(flatten)]
+    pub(crate) process: Option<MemberProcess>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberAction {
+    /// Show each member's name, role and address
+    List,
+    /// Print the command with which another machine joins
+    Token {
+        /// How many machines can join with it
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+        uses: u8,
+        /// How long it is valid
+        #[arg(long, default_value = "24h", value_parser = duration::parse)]
+        ttl: Duration,
+    },
+    /// End a token of `member token` or `node-config` before its time
+    Revoke {
+        /// The token, or its first six characters
+        token: String,
+    },
+    /// Remove a member, such as one whose machine is lost
+    Remove {
+        /// As `member list` shows it
+        #[arg(id = "member", value_name = "NAME")]
+        name: String,
+    },
+    /// Remove the member of the current context: on a machine of the control plane, that machine's
+    Leave,
+}
+
+/// One member of `local-cluster`, which starts it.
+#[derive(Debug, Args)]
+#[group(requires_all = ["name", "dir", "pki", "api", "store", "peer", "initial_cluster"])]
+pub(crate) struct MemberProcess {
+    #[arg(long, hide = true, required = false)]
     pub(crate) name: String,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) dir: PathBuf,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) pki: PathBuf,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) api: SocketAddr,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) store: SocketAddr,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) peer: SocketAddr,
-    #[arg(long)]
+    #[arg(long, hide = true, required = false)]
     pub(crate) initial_cluster: String,
-    #[arg(long, default_value_t = Release::DEFAULT)]
+    #[arg(long, hide = true, default_value_t = Release::DEFAULT)]
     pub(crate) emulated_version: Release,
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, hide = true, default_value_t = 0)]
     pub(crate) nodes: u16,
-    #[arg(long, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
+    #[arg(long, hide = true, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
     pub(crate) service_cluster_ip_range: ServiceRanges,
-    #[arg(long, default_value = "*", allow_hyphen_values = true)]
+    #[arg(long, hide = true, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NodeConfig {
+    #[command(flatten)]
+    pub(crate) access: Access,
+    /// The folder on the node into which the script writes
+    #[arg(long, default_value = "/etc/kubernetes")]
+    pub(crate) dir: String,
+    /// How long nodes can join with the script
+    #[arg(long, default_value = "24h", value_parser = duration::parse)]
+    pub(crate) ttl: Duration,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Doctor {
+    #[command(flatten)]
+    pub(crate) access: Access,
 }
 
 /// Why the value of a flag is invalid.
@@ -267,6 +355,8 @@ pub(crate) enum ValueError {
     Address(std::io::Error),
     #[error("the name has no address")]
     NoAddress,
+    #[error("must be one IP address of this machine, such as 10.0.0.1")]
+    OwnAddress,
     #[error("neither a host name nor an address")]
     HostName,
     #[error("{given} ports given for {members} members")]
@@ -293,6 +383,13 @@ fn address(text: &str) -> Result<SocketAddr, ValueError> {
     let mut found: Vec<SocketAddr> = text.to_socket_addrs().map_err(ValueError::Address)?.collect();
     found.sort_by_key(SocketAddr::is_ipv6); // `localhost` is 127.0.0.1 to most clients
     found.first().copied().ok_or(ValueError::NoAddress)
+}
+
+fn own_address(text: &str) -> Result<IpAddr, ValueError> {
+    let address = text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    address
+        .filter(|address| !address.is_unspecified() && !address.is_multicast())
+        .ok_or(ValueError::OwnAddress)
 }
 
 fn page_address(text: &str) -> Result<PageAddress, ValueError> {

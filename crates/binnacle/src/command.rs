@@ -11,9 +11,9 @@ use clap::{CommandFactory as _, Parser as _};
 use ctl::Program;
 use tracing::Level;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{Cli, Command, Member};
 use crate::logging::{self, Format};
-use crate::{explain, local_cluster, manual, member, restore, shell, status_page, top, up};
+use crate::{explain, local_cluster, machines, manual, member, restore, shell, status_page, top, up};
 
 /// Names of replaced programs under which the binary can be started, and the subcommand for each.
 const PROGRAM_NAMES: &[(&str, &str)] = &[
@@ -48,10 +48,13 @@ pub fn main() -> ExitCode {
             clap_complete::generate(options.shell, &mut Cli::command(), "binnacle", &mut std::io::stdout());
             ExitCode::SUCCESS
         }
-        Command::Member(options) => {
+        Command::Member(Member { action: None, process: Some(options), .. }) => {
             logging::install(Format::Json, Level::INFO);
             serve(member::run(options))
         }
+        Command::Member(options) => block_on(machines::commands::run(options)),
+        Command::NodeConfig(options) => block_on(machines::node_config::run(options)),
+        Command::Doctor(options) => block_on(machines::doctor::run(options)),
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "restore") => {
             restore::store_restore(&forwarded.arguments[1..])
         }

@@ -60,9 +60,9 @@ impl ControlPlaneBuilder {
 
     /// Returns when the API server is ready.
     pub async fn start(self) -> Result<ControlPlane, Error> {
-        let controllers = self.controllers.as_deref().unwrap_or("*").parse::<controllers::Selection>();
+        let controllers = self.controllers.as_deref().map(str::parse::<controllers::Selection>).transpose();
         let controllers = controllers.map_err(|error| Error::Start(error.to_string()))?;
-        let release = self.emulated_version.as_deref().map_or(Ok(Release::DEFAULT), Release::emulated);
+        let release = self.emulated_version.as_deref().map(Release::emulated).transpose();
         let release = release.map_err(|error| Error::Start(format!("invalid emulated version: {error}")))?;
         let work = move |context| run(self.nodes, controllers, release, context);
         let (host, places) = Host::start(self.dir, member::runtime, work).await?;
@@ -72,26 +72,17 @@ impl ControlPlaneBuilder {
 
 async fn run(
     nodes: Option<u16>,
-    controllers: controllers::Selection,
-    emulated_version: Release,
+    controllers: Option<controllers::Selection>,
+    emulated_version: Option<Release>,
     context: Context<Places>,
 ) -> anyhow::Result<()> {
     let Context { dir, is_temporary, stop, started } = context;
-    let (api, store, peer) = (ANY_PORT, ANY_PORT, ANY_PORT);
-    let mut options = Up {
-        dir,
-        nodes,
-        service_cluster_ip_range: None,
-        controllers,
-        emulated_version,
-        api,
-        store,
-        peer,
-        tls_san: Vec::new(),
-        status_page: None,
-    };
-    let (_folder, kubeconfig, member) = up::start(&mut options, !is_temporary, stop).await?;
-    let (api_url, store_url) = (format!("https://{}", options.api), format!("http://{}", options.store));
+    let any = Some(ANY_PORT);
+    let options =
+        Up { dir, nodes, controllers, emulated_version, api: any, store: any, peer: any, ..Up::default() };
+    let up::Started { folder: _folder, kubeconfig, plan, member, .. } =
+        up::start(&options, !is_temporary, stop).await?;
+    let (api_url, store_url) = (plan.api_url(), plan.own_store_url());
     // Fails only if the start was given up, which also stops the member.
     drop(started.send(Places { kubeconfig, api_url, store_url }));
     member.ended.cancelled().await;

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use tokio::sync::watch;
 
 use crate::host::{ANY_PORT, Context, Error, Host};
-use crate::member::{self, url};
+use crate::member;
 
 /// One member of a store that speaks etcd's v3 protocol, alone or with members in other processes.
 ///
@@ -83,9 +83,9 @@ impl StoreBuilder {
         let (name, members) = self.cluster.as_ref().unwrap_or(&alone);
         let own = members.iter().find(|(member, _)| member == name);
         let (_, peer) = own.with_context(|| format!("the members have none with the name {name:?}"))?;
-        let mut config = member::local_store(name, &context.dir, client.local_addr()?, *peer)?;
-        let with_url = |(name, address): &(String, SocketAddr)| Ok((name.clone(), url(*address)?));
-        config.initial_cluster = members.iter().map(with_url).collect::<anyhow::Result<_>>()?;
+        let mut config = member::local_store(name, &context.dir, client.local_addr()?, *peer);
+        let with_url = |(name, address): &(String, SocketAddr)| (name.clone(), store::Url::http(*address));
+        config.initial_cluster = members.iter().map(with_url).collect();
         config.fsync = !context.is_temporary;
         self.changes.iter().for_each(|change| change(&mut config));
         Ok(config)

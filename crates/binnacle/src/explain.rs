@@ -33,7 +33,7 @@ pub(crate) async fn run(options: Explain) -> Result<()> {
     let context = options.context.as_deref();
     let of_context = || config.context(context).ok().and_then(|context| context.namespace.clone());
     let namespace = options.namespace.clone().or_else(of_context).unwrap_or_else(|| "default".to_owned());
-    let transport = Transport::connect(config.endpoint(context)?)?;
+    let transport = Transport::connect(kubeconfig::endpoint(&config, context)?)?;
     let client = Client::new(transport, "binnacle-explain");
     let (decision, account) = match &options.file {
         Some(file) => match planned(&client, file, &namespace).await? {

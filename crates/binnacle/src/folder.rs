@@ -3,6 +3,8 @@
 //! ```text
 //! lock            held while a process uses the folder; has its id
 //! settings.json   what is remembered from the last start
+//! flags.json      of `up`: its other flags
+//! joined.json     of `up --join`: the name of this member, and those that it met
 //! admin.kubeconfig, pki/, audit.log
 //! data/           of `up`: the store's data directory
 //! m1/ m2/ ...     of `local-cluster`: a member's log and data/
@@ -12,12 +14,14 @@
 //! Invariant: nothing is written before the folder is locked, its layout fits the command, and the ports are
 //! reserved.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use apimachinery::cidr::ServiceRanges;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::shell::{program, quoted_path};
@@ -138,10 +142,38 @@ impl Folder {
     }
 
     pub(crate) fn remember(&self, settings: &Settings) -> Result<()> {
-        let (path, new) = (self.path.join("settings.json"), self.path.join("settings.json.new"));
-        let write = || fs::write(&new, serde_json::to_vec(settings)?).and_then(|()| fs::rename(&new, &path));
-        write().with_context(|| format!("cannot write {}", path.display()))
+        self.write_json("settings.json", settings)
     }
+
+    pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> Result<()> {
+        let path = self.path.join(name);
+        write_atomically(&path, &serde_json::to_vec(value)?, 0o644)
+    }
+}
+
+/// Readers see the old content or the new one.
+pub(crate) fn write_atomically(path: &Path, content: &[u8], mode: u32) -> Result<()> {
+    if fs::read(path).is_ok_and(|old| old == content) {
+        return Ok(());
+    }
+    let write = || {
+        let folder = path.parent().unwrap_or(Path::new("."));
+        let mut file =
+            tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
+        file.write_all(content)?;
+        file.persist(path).map(drop).map_err(|error| error.error)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// `None` if the folder has no such file.
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, name: &str) -> Result<Option<T>> {
+    let file = path.join(name);
+    if !file.exists() {
+        return Ok(None);
+    }
+    let text = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
+    serde_json::from_slice(&text).with_context(|| format!("{} is damaged", file.display()))
 }
 
 /// Reads the remembered settings. Folders that are new, or older than `settings.json`, have defaults.
@@ -180,7 +212,7 @@ fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
     }
 }
 
-fn has_single_member(path: &Path) -> bool {
+pub(crate) fn has_single_member(path: &Path) -> bool {
     path.join("data").exists() || path.join("member").exists()
 }
 

@@ -37,7 +37,9 @@ mod top;
 mod up;
 
 // Used by both.
+mod config_file;
 mod folder;
+mod machines;
 mod member;
 mod pki;
 mod ports;

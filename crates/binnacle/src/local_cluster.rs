@@ -318,14 +318,15 @@ fn print_overview(
         say(&format!("  {:<8}{process:<10}https://{api:<19}http://{store:<17}{peer}", plan.name));
     }
     let stores: Vec<String> = plans.iter().map(|plan| by_name(plan.store)).collect();
-    let first = members.first().and_then(Child::id).unwrap_or_default();
+    // Not the first, to which kubectl talks.
+    let last = members.last().and_then(Child::id).unwrap_or_default();
     say("");
     say("Type in another terminal:");
     say(&format!("  export KUBECONFIG={}", quoted_path(kubeconfig)));
     say("  kubectl get nodes        # by way of another member: --context m2");
     say(&format!("  {} ctl --endpoints {} endpoint status -w table", program(), stores.join(",")));
     if plans.len() > 1 {
-        say(&format!("  kill -9 {first}        # {}: the others carry on", plans[0].name));
+        say(&format!("  kill -9 {last}        # m{}: the others carry on", plans.len()));
     }
     if let Some(page) = page {
         say(&format!("In a browser: {page}"));

@@ -10,15 +10,16 @@
 //!
 //! Not here: verifying certificates (apiserver's authn), kubeconfig files (kubeclient).
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SanType,
@@ -29,17 +30,35 @@ use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use serde_json::json;
+
+use crate::folder::write_atomically;
 
 const CA_NAME: &str = "binnacle-ca";
 const FRONT_PROXY_CA_NAME: &str = "binnacle-front-proxy-ca";
 /// The folder of the front proxies' CA, within that of the CA.
 const FRONT_PROXY_DIR: &str = "front-proxy";
+const STORE_CA_NAME: &str = "binnacle-store-ca";
+const STORE_DIR: &str = "store";
+const ENCRYPTION_FILE: &str = "encryption.json";
+/// What all members of a control plane have in common, as far as it exists.
+const SHARED_FILES: &[&str] = &[
+    "ca.key",
+    "ca.crt",
+    "root.crt",
+    "sa.key",
+    "front-proxy/ca.key",
+    "front-proxy/ca.crt",
+    "store/ca.key",
+    "store/ca.crt",
+    ENCRYPTION_FILE,
+];
 const CA_VALIDITY_DAYS: i64 = 3650;
 const LEAF_VALIDITY_DAYS: i64 = 365;
-/// A leaf that expires within this time is issued again at the next start.
+/// A leaf that expires within this time is issued again.
 const LEAF_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 
-/// A folder with `ca.crt`, `ca.key`, a `NAME.crt` / `NAME.key` pair per identity, and the CA of front proxies.
+/// A folder with `ca.crt`, `ca.key`, a `NAME.crt` / `NAME.key` pair per identity, and the other two CAs.
 pub(crate) struct Pki {
     dir: PathBuf,
     issuer: Issuer<'static, KeyPair>,
@@ -84,6 +103,60 @@ impl Pki {
             }
         }
         Pki::with_ca(&dir, FRONT_PROXY_CA_NAME)
+    }
+
+    /// The CA of the store's members and clients. It is separate: a client of the store passes no authorization.
+    pub(crate) fn store(&self) -> Result<Pki> {
+        Pki::with_ca(&self.dir.join(STORE_DIR), STORE_CA_NAME)
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The API server's EncryptionConfiguration. It exists only if Secrets are encrypted.
+    pub(crate) fn encryption_file(&self) -> PathBuf {
+        self.dir.join(ENCRYPTION_FILE)
+    }
+
+    /// Secrets that were stored before stay readable.
+    pub(crate) fn create_encryption_file(&self) -> Result<()> {
+        let keys = json!([{"name": "1", "secret": STANDARD.encode(rand::random::<[u8; 32]>())}]);
+        let resource =
+            json!({"resources": ["secrets"], "providers": [{"secretbox": {"keys": keys}}, {"identity": {}}]});
+        let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": [resource]});
+        write_private(&self.encryption_file(), &format!("{file:#}\n"))?;
+        self.sync()
+    }
+
+    /// The keys that a new member needs, by the names of their files.
+    pub(crate) fn shared_files(&self) -> Result<BTreeMap<String, String>> {
+        let names = SHARED_FILES.iter().filter(|name| self.dir.join(name).exists());
+        names.map(|name| Ok(((*name).to_owned(), read(&self.dir.join(name))?))).collect()
+    }
+
+    /// Makes a folder of the `shared_files` of another one.
+    pub(crate) fn import(dir: &Path, files: &BTreeMap<String, String>) -> Result<Pki> {
+        for (name, text) in SHARED_FILES.iter().filter_map(|name| Some((name, files.get(*name)?))) {
+            let path = dir.join(name);
+            let folder = path.parent().unwrap_or(dir);
+            fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+            if name.ends_with(".crt") { write_public(&path, text)? } else { write_private(&path, text)? }
+        }
+        let pki = Pki::open_or_create(dir)?;
+        pki.sync()?;
+        Ok(pki)
+    }
+
+    /// For keys that cannot be made again.
+    fn sync(&self) -> Result<()> {
+        let paths =
+            SHARED_FILES.iter().chain(&[FRONT_PROXY_DIR, STORE_DIR, ""]).map(|name| self.dir.join(name));
+        for path in paths.filter(|path| path.exists()) {
+            let synced = fs::File::open(&path).and_then(|file| file.sync_all());
+            synced.with_context(|| format!("cannot sync {}", path.display()))?;
+        }
+        Ok(())
     }
 
     fn with_ca(dir: &Path, common_name: &str) -> Result<Pki> {
@@ -146,7 +219,9 @@ impl Pki {
         let key = KeyPair::generate()?;
         let certificate = leaf_params(identity)?.signed_by(&key, &self.issuer)?;
         write_private(&files.key, &key.serialize_pem())?;
-        write_public(&files.certificate, &format!("{}{}", certificate.pem(), self.chain_pem))?;
+        // A machine that joins learns the CA from the handshake.
+        let anchor = if identity.dns_names.is_empty() { String::new() } else { read(&self.trust_anchor())? };
+        write_public(&files.certificate, &format!("{}{}{anchor}", certificate.pem(), self.chain_pem))?;
         Ok(files)
     }
 
@@ -244,22 +319,11 @@ fn read(path: &Path) -> Result<String> {
 
 /// Writes a file that only its owner may read.
 pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
-    write(path, text, 0o600)
+    write_atomically(path, text.as_bytes(), 0o600)
 }
 
 fn write_public(path: &Path, text: &str) -> Result<()> {
-    write(path, text, 0o644)
-}
-
-fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(mode)
-        .open(path)
-        .with_context(|| format!("cannot write {}", path.display()))?;
-    file.write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
+    write_atomically(path, text.as_bytes(), 0o644)
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use http::Method;
-use kubeclient::{Client, Endpoint, Informer, InformerEvent, InformerOptions, ListOptions, Transport};
+use kubeclient::{Client, Informer, InformerEvent, InformerOptions, ListOptions, Transport};
 use serde_json::Value;
-use statuspage::Members;
+use statuspage::{MEMBERS_PATH, Members};
 use tokio::time::{interval, timeout};
 use tracing::Level;
 
@@ -32,8 +32,6 @@ const FRAME: Duration = Duration::from_millis(200);
 /// Time between two questions to the members, and to the API server whether it answers.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Where the store of `binnacle up` listens.
-const LOCAL_STORE: &str = "http://localhost:2379";
 
 pub(crate) async fn run(options: Top) -> Result<()> {
     let is_live = !options.once && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
@@ -41,8 +39,9 @@ pub(crate) async fn run(options: Top) -> Result<()> {
         logging::install(Format::Text, Level::WARN);
     }
     let mut stop = signals::Stop::install()?;
-    let endpoint = kubeconfig::find(options.kubeconfig.as_deref())?.endpoint(options.context.as_deref())?;
-    let members = Members::new(store_endpoints(options.endpoints, &endpoint));
+    let config = kubeconfig::find(options.kubeconfig.as_deref())?;
+    let endpoint = kubeconfig::endpoint(&config, options.context.as_deref())?;
+    let members = (!options.endpoints.is_empty()).then(|| Members::new(options.endpoints));
     let client = Client::new(Transport::connect(endpoint)?, "binnacle-top");
     let (nodes, pods) = (client.api("", "v1", "nodes"), client.api("", "v1", "pods"));
     for api in [&nodes, &pods] {
@@ -54,7 +53,7 @@ pub(crate) async fn run(options: Top) -> Result<()> {
     let mut cluster = Cluster::default();
     let synced = timeout(ANSWER_TIMEOUT, watches.sync(&mut cluster)).await;
     synced.context("the API server does not list its nodes and pods")?;
-    cluster.set_members(&members.describe().await);
+    cluster.set_members(&describe(&client, members.as_ref()).await);
     if is_live {
         return live(cluster, watches, client, members, &mut stop).await;
     }
@@ -64,15 +63,11 @@ pub(crate) async fn run(options: Top) -> Result<()> {
     Ok(())
 }
 
-/// Without `--endpoints`, the store on this machine is asked if the API server is here, too.
-fn store_endpoints(given: Vec<String>, api: &Endpoint) -> Vec<String> {
-    let is_local = |server: &String| {
-        let address = server.split("://").last().unwrap_or_default();
-        ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| address.starts_with(host))
-    };
-    match given.is_empty() && api.servers.iter().all(is_local) {
-        true => vec![LOCAL_STORE.to_owned()],
-        false => given,
+/// Without `--endpoints`, the API server is asked. One that runs alone does not know the members.
+async fn describe(client: &Client, members: Option<&Members>) -> Value {
+    match members {
+        Some(members) => members.describe().await,
+        None => client.request(Method::GET, MEMBERS_PATH, None).await.unwrap_or_default(),
     }
 }
 
@@ -116,14 +111,14 @@ async fn live(
     mut cluster: Cluster,
     mut watches: Watches,
     client: Client,
-    members: Members,
+    members: Option<Members>,
     stop: &mut signals::Stop,
 ) -> Result<()> {
     let screen = Screen::open()?;
     let (mut keys, _reading) = terminal::keys();
     let mut resized = terminal::resized()?;
     let mut frames = interval(FRAME);
-    let mut asking = pin!(ask(&client, &members));
+    let mut asking = pin!(ask(&client, members.as_ref()));
     let mut scrolled: usize = 0;
     let mut is_drawn = false;
     loop {
@@ -136,7 +131,7 @@ async fn live(
                 is_drawn = false;
             }
             (described, link) = &mut asking => {
-                asking.set(ask(&client, &members));
+                asking.set(ask(&client, members.as_ref()));
                 cluster.set_members(&described);
                 cluster.link = link;
                 is_drawn = false;
@@ -157,9 +152,9 @@ async fn live(
 }
 
 /// After a pause: the members, and why the API server does not answer.
-async fn ask(client: &Client, members: &Members) -> (Value, Option<String>) {
+async fn ask(client: &Client, members: Option<&Members>) -> (Value, Option<String>) {
     tokio::time::sleep(ASK_AGAIN).await;
-    let described = members.describe().await;
+    let described = describe(client, members).await;
     let link = match timeout(ANSWER_TIMEOUT, client.request(Method::GET, "/version", None)).await {
         Ok(Ok(_)) => None,
         Ok(Err(error)) => Some(error.to_string()),

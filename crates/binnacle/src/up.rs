@@ -3,110 +3,233 @@
 //! Invariants: the first line of output reports readiness and the start time; the commands after it can be copied to
 //! any terminal. The folder does not change before it is locked and the ports are reserved.
 
-use std::net::SocketAddr;
+mod flags;
+
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use apimachinery::version::Release;
+use anyhow::{Context as _, Result, ensure};
+use kubeclient::{Client, KubeConfig, Transport};
 use tokio_util::sync::CancellationToken;
-use tracing::Level;
+use tracing::{Level, warn};
 
-use crate::cli::{self, Up};
+use self::flags::Flags;
+use crate::cli::Up;
 use crate::folder::{self, Folder, Layout};
 use crate::logging::{self, Format};
+use crate::machines::join::{Invitation, Joined};
+use crate::machines::{commands, token};
 use crate::member::{self, Plan, Running};
 use crate::pki::Pki;
-use crate::ports::{self, PortRequest};
 use crate::shell::{by_name, program, quoted_path, reachable, say};
 use crate::signals;
 use crate::status_page;
 
+/// How often `admin.kubeconfig` is compared with the members and the administrator's certificate.
+const KUBECONFIG_PERIOD: Duration = Duration::from_secs(5);
+/// The first token is for the two machines that make three members.
+const FIRST_TOKEN: (u8, Duration) = (2, Duration::from_secs(24 * 3600));
+
+pub(crate) struct Started {
+    /// Locked.
+    pub(crate) folder: Folder,
+    pub(crate) kubeconfig: PathBuf,
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) member: Running,
+    pki: Arc<Pki>,
+    flags: Flags,
+    is_newly_advertised: bool,
+}
+
 /// Runs until a signal arrives or a part fails.
-pub(crate) async fn run(mut options: Up) -> Result<()> {
-    let started = Instant::now();
+pub(crate) async fn run(options: Up) -> Result<()> {
+    let began = Instant::now();
     logging::install(Format::Text, Level::WARN);
     let mut stop = signals::Stop::install()?;
-    let (folder, kubeconfig, member) = start(&mut options, true, stop.token()).await?;
-    let elapsed_ms = started.elapsed().as_millis();
-    let store = vec![format!("http://{}", reachable(options.store))];
-    let page = status_page::beside(options.status_page, &kubeconfig, store, stop.token());
-    print_next_steps(&options, &kubeconfig, elapsed_ms, page?.as_deref());
+    let started = start(&options, true, stop.token()).await?;
+    let elapsed_ms = began.elapsed().as_millis();
+    let page = status_page::beside(started.flags.status_page, &started.kubeconfig, Vec::new(), stop.token())?;
+    let growth = growth(&started).await?;
+    print_next_steps(&started, elapsed_ms, &growth, page.as_deref());
     tokio::select! {
         biased; // a signal also cancels `member.ended`
         () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
-        () = member.ended.cancelled() => {}
+        () = started.member.ended.cancelled() => {}
+        () = keep_kubeconfig(&started) => {}
     }
-    member.stop().await?;
-    say(&format!("stopped. The data is in {}. Go on with it: {}", folder.path().display(), again(&options)));
+    started.member.stop().await?;
+    let folder = started.folder.path().display();
+    say(&format!("stopped. The data is in {folder}. Go on with it: {}", again(&options.dir)));
     Ok(())
 }
 
-/// Returns the locked folder, the administrator's kubeconfig and the member. Sets the ports that the system has chosen.
-pub(crate) async fn start(
-    options: &mut Up,
-    is_durable: bool,
-    stop: CancellationToken,
-) -> Result<(Folder, PathBuf, Running)> {
-    let dir = options.dir.clone();
-    let (folder, reserved) = Folder::claim(&dir, Layout::Single, || reserve(options))?;
+pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToken) -> Result<Started> {
+    let earlier = Flags::read(&options.dir)?;
+    let mut flags = earlier.clone().overridden_by(options)?;
+    let mut parts = flags.parts()?;
+    let (mut joined, has_data) = (Joined::read(&options.dir)?, folder::has_single_member(&options.dir));
+    let invitation = match options.join.as_ref().filter(|_| joined.is_none()) {
+        Some(url) => {
+            let dir = options.dir.display();
+            ensure!(!has_data, "{dir} holds a cluster of its own; choose another folder with --dir to join");
+            Some(Invitation::verify(url, options.token.as_deref()).await?)
+        }
+        None => None,
+    };
+    flags.advertise = flags.advertise.or(invitation.as_ref().map(|invitation| invitation.own_address));
+    let (folder, (reserved, [api, store, peer])) =
+        Folder::claim(&options.dir, Layout::Single, || flags.reserve())?;
+    let pki_dir = folder.path().join("pki");
     let mut settings = folder::settings(folder.path())?;
+    let mut service_ranges = match parts.has_apiserver_flag("service-cluster-ip-range") {
+        true => Some(options.service_cluster_ip_range.clone().unwrap_or(parts.apiserver.service_ranges()?)),
+        false => options.service_cluster_ip_range.clone(),
+    };
+    if let Some((invitation, address)) = invitation.zip(flags.advertise) {
+        let joining = stop.run_until_cancelled(invitation.join((address, peer.port()).into()));
+        let welcome = joining.await.context("stopped before it had joined")??;
+        Pki::import(&pki_dir, &welcome.files)?;
+        (settings.nodes, service_ranges) = (welcome.simulated_nodes, Some(welcome.service_ranges.parse()?));
+        if flags.emulated_version.is_none() && welcome.emulated_version.is_some() {
+            flags.emulated_version = welcome.emulated_version;
+            parts = flags.parts()?;
+        }
+        joined = Some(welcome.joined);
+    }
     settings.nodes = options.nodes.unwrap_or(settings.nodes);
-    let service_ranges =
-        settings.choose_service_ranges(options.service_cluster_ip_range.as_ref(), folder.path())?;
+    let service_ranges = settings.choose_service_ranges(service_ranges.as_ref(), folder.path())?;
     folder.remember(&settings)?;
-    let pki = Pki::open_or_create(&folder.path().join("pki"))?;
-    let admin = member::issue_admin(&pki)?;
-    let kubeconfig = folder.path().join("admin.kubeconfig");
-    let server = format!("https://{}", reachable(options.api));
-    member::write_kubeconfig(&kubeconfig, &[("binnacle", server)], &pki, &admin)?;
-    let plan = Plan {
-        name: "m1".to_owned(),
+    if let Some(joined) = joined.as_ref().filter(|_| !has_data) {
+        flags.write(&folder)?;
+        joined.write(&folder)?;
+    }
+    if has_data && !pki_dir.join("ca.crt").exists() {
+        warn!(
+            "{} has data but no keys, so it gets a new CA, and earlier kubeconfigs and tokens are refused. To keep them, \
+             stop and put the folder pki of the earlier cluster in place of the new one",
+            folder.path().display()
+        );
+    }
+    let pki = Arc::new(Pki::open_or_create(&pki_dir)?);
+    let plan = Arc::new(Plan {
+        name: joined.as_ref().map_or("m1", |joined| &joined.name).to_owned(),
         data_dir: folder.data_dir(),
-        api: options.api,
-        store: options.store,
-        peer: options.peer,
-        initial_cluster: vec![("m1".to_owned(), format!("http://{}", options.peer))],
+        api,
+        store,
+        peer,
+        advertised: flags.advertise,
+        has_joined: joined.is_some(),
+        initial_cluster: joined.map(|joined| joined.members).unwrap_or_default(),
         simulated_nodes: settings.nodes,
         service_ranges,
-        controllers: options.controllers.clone(),
-        emulated_version: options.emulated_version,
-        server_names: options.tls_san.clone(),
+        controllers: flags.controllers()?,
+        server_names: flags.tls_san.clone(),
         is_durable,
-    };
+        encrypts_secrets: options.encrypt_secrets,
+        parts,
+    });
+    let kubeconfig = folder.path().join("admin.kubeconfig");
+    // With other members, the file that is there stays usable while this one waits for them.
+    if plan.advertised.is_none() || !kubeconfig.exists() {
+        write_kubeconfig(&kubeconfig, &plan, &pki, &[])?;
+    }
     drop(reserved); // releases the ports, on which the parts listen next
-    let member = Running::start(plan, &pki, folder.path(), stop).await?;
-    Ok((folder, kubeconfig, member))
+    let member = Running::start(plan.clone(), &pki, folder.path(), stop).await?;
+    // Only now, so that a wrong flag is not remembered.
+    flags.write(&folder)?;
+    let is_newly_advertised = flags.advertise != earlier.advertise;
+    let started = Started { folder, kubeconfig, plan, member, pki, flags, is_newly_advertised };
+    if started.plan.advertised.is_some() {
+        update_kubeconfig(&started).await?;
+    }
+    Ok(started)
 }
 
-fn reserve(options: &mut Up) -> Result<ports::Reserved> {
-    let request = |flag, what, address| PortRequest {
-        flag,
-        what,
-        addresses: vec![address],
-        ports_only: false,
-        fixed: false,
+fn write_kubeconfig(path: &Path, plan: &Plan, pki: &Pki, others: &[(String, String)]) -> Result<()> {
+    let others = others.iter().filter(|(name, _)| *name != plan.name);
+    let mut servers = vec![("binnacle", plan.api_url())];
+    servers.extend(others.map(|(name, url)| (name.as_str(), url.clone())));
+    member::write_kubeconfig(path, &servers, pki, &member::issue_admin(pki)?)
+}
+
+async fn update_kubeconfig(started: &Started) -> Result<()> {
+    let servers = started.member.roster.api_servers().await?;
+    write_kubeconfig(&started.kubeconfig, &started.plan, &started.pki, &servers)
+}
+
+/// Never ends. Users may change the file, so it is written only when the members or the certificate have changed.
+async fn keep_kubeconfig(started: &Started) {
+    let state = async || {
+        let certificate = std::fs::read(member::issue_admin(&started.pki)?.certificate)?;
+        anyhow::Ok((started.member.roster.api_servers().await?, certificate))
     };
-    let mut requests = [
-        request("--api", "the API server", options.api),
-        request("--store", "the store", options.store),
-        request("--peer", "the store's peers", options.peer),
-    ];
-    let reserved = ports::reserve(&mut requests)?;
-    [options.api, options.store, options.peer] = requests.map(|request| request.addresses[0]);
-    Ok(reserved)
+    let period = if started.plan.advertised.is_some() { KUBECONFIG_PERIOD } else { KUBECONFIG_PERIOD * 720 };
+    let mut written = state().await.ok();
+    loop {
+        tokio::time::sleep(period).await;
+        let updated = match state().await {
+            Ok(now) if written.as_ref() == Some(&now) => continue,
+            Ok(now) => update_kubeconfig(started).await.map(|()| written = Some(now)),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = updated {
+            warn!(error = format!("{error:#}"), "failed to update admin.kubeconfig, retrying");
+        }
+    }
 }
 
-fn print_next_steps(options: &Up, kubeconfig: &Path, elapsed_ms: u128, page: Option<&str>) {
-    let (api, store, program) = (by_name(options.api), by_name(options.store), program());
-    say(&format!("binnacle is ready after {elapsed_ms} ms: API https://{api}, store http://{store}"));
+/// Lines about the other machines.
+async fn growth(started: &Started) -> Result<Vec<String>> {
+    let (name, members) = (&started.plan.name, started.member.roster.count());
+    Ok(match members {
+        _ if started.plan.advertised.is_none() => Vec::new(),
+        1 if started.is_newly_advertised => {
+            let endpoint = KubeConfig::load(&started.kubeconfig)?.endpoint(None)?;
+            let authority = endpoint.ca_pem.clone().unwrap_or_default();
+            let servers = vec![format!("https://{}", reachable(started.plan.api))];
+            let transport = Transport::connect(kubeclient::Endpoint { servers, ..endpoint })?;
+            let (uses, ttl) = FIRST_TOKEN;
+            let token =
+                token::for_members(&Client::new(transport, "binnacle-up"), &authority, uses, ttl).await?;
+            let command = commands::join_command(&started.plan.api_url(), &token);
+            vec!["Type on two other machines, within 24 hours:".to_owned(), format!("  {command}")]
+        }
+        1 => vec![format!("This is the only member. To add one: {} member token", program())],
+        2 => vec![format!(
+            "This is {name}, one of 2 members. Until a third joins, the cluster stops if either is lost"
+        )],
+        _ => vec![format!("This is {name}, one of {members} members")],
+    })
+}
+
+fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page: Option<&str>) {
+    let (plan, program) = (&started.plan, program());
+    let (api, store) = match plan.advertised {
+        Some(_) => (plan.api_url(), plan.own_store_url()),
+        None => (format!("https://{}", by_name(plan.api)), format!("http://{}", by_name(plan.store))),
+    };
+    say(&format!("binnacle is ready after {elapsed_ms} ms: API {api}, store {store}"));
+    growth.iter().for_each(|line| say(line));
     say("Type in another terminal:");
-    say(&format!("  export KUBECONFIG={}", quoted_path(kubeconfig)));
+    say(&format!("  export KUBECONFIG={}", quoted_path(&started.kubeconfig)));
     say("  kubectl get nodes,pods -A");
-    say("  kubectl create deployment web --image=registry.example/web --replicas=2");
-    say("  kubectl rollout status deployment web");
-    say(&format!("  {program} explain pod POD"));
-    say(&format!("  {program} ctl --endpoints {store} get /registry --prefix --keys-only"));
+    if plan.advertised.is_some() {
+        say(&format!("  {program} member list"));
+        say(&format!("  {program} doctor"));
+        say(&format!("  {program} node-config        # for a kubelet"));
+    } else {
+        say("  kubectl create deployment web --image=registry.example/web --replicas=2");
+        say(match plan.simulated_nodes {
+            0 => "  kubectl get pods        # Pending until there are nodes: start with --nodes 3",
+            _ => "  kubectl rollout status deployment web",
+        });
+        say(&format!("  {program} explain pod POD"));
+        say(&format!(
+            "  {program} ctl --endpoints {} get /registry --prefix --keys-only",
+            by_name(plan.store)
+        ));
+    }
     if let Some(page) = page {
         say(&format!("In a browser: {page}"));
     }
@@ -114,22 +237,9 @@ fn print_next_steps(options: &Up, kubeconfig: &Path, elapsed_ms: u128, page: Opt
 }
 
 /// The command that starts it again with the same data.
-fn again(options: &Up) -> String {
-    let mut command = format!("{} up", program());
-    if options.dir != Path::new("binnacle-data") {
-        command.push_str(&format!(" --dir {}", quoted_path(&options.dir)));
+fn again(dir: &Path) -> String {
+    match dir == Path::new("binnacle-data") {
+        true => format!("{} up", program()),
+        false => format!("{} up --dir {}", program(), quoted_path(dir)),
     }
-    if options.emulated_version != Release::DEFAULT {
-        command.push_str(&format!(" --emulated-version {}", options.emulated_version));
-    }
-    for (flag, address, default) in [
-        ("--api", options.api, cli::API),
-        ("--store", options.store, cli::STORE),
-        ("--peer", options.peer, cli::PEER),
-    ] {
-        if default.parse::<SocketAddr>().ok() != Some(address) {
-            command.push_str(&format!(" {flag} {address}"));
-        }
-    }
-    command
 }

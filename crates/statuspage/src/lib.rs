@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-pub use members::Members;
+pub use members::{MEMBERS_PATH, Members};
 
 const JSON: &str = "application/json";
 const PAGE: &str = include_str!("page.html");
@@ -42,7 +42,7 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 pub struct Config {
     /// The API servers, with the credentials that the page's own token stands for.
     pub api: Endpoint,
-    /// Client URLs of the store's members. Empty: the page shows no members.
+    /// Client URLs of the store's members. Empty: the API server is asked for them.
     pub store: Vec<String>,
     /// The page's own token, as made by [`new_token`].
     pub token: String,
@@ -59,7 +59,7 @@ struct Server {
     /// Has no credentials; the viewer's are forwarded.
     viewers: Transport,
     token: [u8; 32],
-    members: Members,
+    members: Option<Members>,
 }
 
 /// Serves until `shutdown`.
@@ -89,7 +89,7 @@ async fn serve_unboxed(
         own: Transport::connect(config.api)?,
         viewers: Transport::connect(without_credentials)?,
         token: Sha256::digest(config.token.as_bytes()).into(),
-        members: Members::new(config.store),
+        members: (!config.store.is_empty()).then(|| Members::new(config.store)),
     });
     let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("status page"));
     loop {
@@ -142,7 +142,7 @@ impl Server {
         let is_own = self.is_own(&authorization);
         if path == "/members" && request.method() == Method::GET {
             return match self.may_see_members(is_own, &authorization).await {
-                true => json_answer(StatusCode::OK, &self.members.describe().await),
+                true => json_answer(StatusCode::OK, &self.members(&authorization).await),
                 false => {
                     refusal(StatusCode::FORBIDDEN, "this user may not read /metrics, which shows the members")
                 }
@@ -157,6 +157,16 @@ impl Server {
         };
         let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
         self.forward(is_own, &authorization, parts.method, target, body).await
+    }
+
+    async fn members(&self, authorization: &HeaderValue) -> Value {
+        if let Some(members) = &self.members {
+            return members.describe().await;
+        }
+        let answer = self.forward(true, authorization, Method::GET, MEMBERS_PATH, Bytes::new()).await;
+        let is_served = answer.status().is_success();
+        let body = read(answer.into_body()).await.ok().filter(|_| is_served);
+        body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_else(|| json!({"members": []}))
     }
 
     /// Whether a request carries the page's own token. Digests are compared, so the time tells nothing about it.

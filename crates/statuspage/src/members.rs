@@ -25,16 +25,26 @@ enum AskError {
     StatusTimedOut,
 }
 
+/// Where the API server of `binnacle up` or `local-cluster` gives the same description.
+pub const MEMBERS_PATH: &str = "/binnacle/v1/members";
+
 /// Asks the store for its members, and each of them for its state.
 pub struct Members {
     endpoints: Vec<String>,
+    tls: Option<wire::ClientTls>,
     last: Mutex<Option<(Instant, Value)>>,
 }
 
 impl Members {
     /// `endpoints` are client URLs. Without any there are no members.
     pub fn new(endpoints: Vec<String>) -> Members {
-        Members { endpoints, last: Mutex::new(None) }
+        Members { endpoints, tls: None, last: Mutex::new(None) }
+    }
+
+    /// For members whose URLs begin with `https`.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<wire::ClientTls>) -> Members {
+        Members { tls, ..self }
     }
 
     /// `{"members": [...]}`, or `{"error": TEXT}` if no member answers.
@@ -44,7 +54,11 @@ impl Members {
             return value.clone();
         }
         let value = match self.list().await {
-            Ok(members) => json!({"members": join_all(members.into_iter().map(status)).await}),
+            Ok(members) => {
+                let described: Vec<_> =
+                    members.into_iter().map(|member| status(member, self.tls.clone())).collect();
+                json!({"members": join_all(described).await})
+            }
             Err(error) => json!({"error": error.to_string()}),
         };
         *last = Some((Instant::now(), value.clone()));
@@ -55,7 +69,7 @@ impl Members {
         if self.endpoints.is_empty() {
             return Ok(Vec::new());
         }
-        let listed = tokio::time::timeout(TIMEOUT, list(connect(&self.endpoints)?)).await;
+        let listed = tokio::time::timeout(TIMEOUT, list(connect(&self.endpoints, self.tls.clone())?)).await;
         listed.unwrap_or(Err(AskError::ListTimedOut))
     }
 }
@@ -80,19 +94,19 @@ fn ask(mut client: wire::Client) -> BoxFuture<'static, Result<StatusResponse, As
     })
 }
 
-fn connect(endpoints: &[String]) -> Result<wire::Client, AskError> {
-    let transport = wire::Transport::connect(endpoints, None, TIMEOUT)?;
+fn connect(endpoints: &[String], tls: Option<wire::ClientTls>) -> Result<wire::Client, AskError> {
+    let transport = wire::Transport::connect(endpoints, tls, TIMEOUT)?;
     Ok(wire::Client::new(transport))
 }
 
-async fn status(member: Member) -> Value {
+async fn status(member: Member, tls: Option<wire::ClientTls>) -> Value {
     let mut described = json!({
         "name": member.name,
         "id": format!("{:x}", member.id),
         "url": member.client_ur_ls.first(),
         "learner": member.is_learner,
     });
-    let answer = match connect(&member.client_ur_ls) {
+    let answer = match connect(&member.client_ur_ls, tls) {
         Ok(client) => tokio::time::timeout(TIMEOUT, ask(client)).await,
         Err(error) => Ok(Err(error)),
     };

@@ -14,7 +14,7 @@ use http::{Method, Response, StatusCode};
 use serde_json::json;
 
 use super::{discovery, health, is_bindings, metrics, openapi, reviews, version};
-use crate::ApiServer;
+use crate::{ApiServer, Handler, MountedRequest};
 
 /// Paths listed by `/`, besides those of the API groups.
 const PATHS: &[&str] =
@@ -35,6 +35,11 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
             None if is_built_in(request.catalog(), &info.api_group) => Err(Status::no_such_resource()),
             None => Ok(response::page_not_found()),
         };
+    }
+    if let Some((prefix, handler)) = server.0.mounted.get()
+        && let Some(path) = info.path.strip_prefix(prefix).map(str::to_owned)
+    {
+        return call_mounted(server, handler, path, request).await;
     }
     if !matches!(request.parts().method, Method::GET | Method::HEAD) {
         return Err(Status::http_method_not_allowed());
@@ -62,6 +67,22 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
         ["openapi", rest @ ..] => openapi::serve(server, &request, rest).await,
         _ => Ok(response::page_not_found()),
     }
+}
+
+async fn call_mounted(
+    server: &ApiServer,
+    handler: &Handler,
+    path: String,
+    mut request: Authorized,
+) -> Result<Response<Body>, Status> {
+    request.notes().withhold_bodies();
+    let body = match &request.read_body().await?[..] {
+        [] => serde_json::Value::Null,
+        bytes => serde_json::from_slice(bytes).map_err(|error| Status::bad_request(error.to_string()))?,
+    };
+    let (method, user) = (request.parts().method.clone(), request.caller().name.clone());
+    let answer = handler(MountedRequest { server: server.clone(), method, path, user, body }).await?;
+    Ok(response::json(StatusCode::OK, &answer))
 }
 
 /// Whether a built-in group of this name is served.

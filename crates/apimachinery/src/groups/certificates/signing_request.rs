@@ -58,8 +58,11 @@ pub(crate) struct CertificateSigningRequestStrategy;
 impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
     type Object = CertificateSigningRequest<'a>;
 
-    const OPTIONS: Options =
-        Options { name_format: crate::names::path_segment, reset_fields: &[&["spec"], &["status"]], ..Options::DEFAULT };
+    const OPTIONS: Options = Options {
+        name_format: crate::names::path_segment,
+        reset_fields: &[&["spec"], &["status"]],
+        ..Options::DEFAULT
+    };
     const COLUMNS: &'static [Column<'static>] = &[
         NAME,
         AGE,

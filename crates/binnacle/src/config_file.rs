@@ -1,0 +1,246 @@
+//! The file of `up --config`: flags of the parts, as their own programs take them.
+//!
+//! Invariant: a flag has its effect or is refused. Not here: what `up` sets itself (member/settings.rs).
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use apimachinery::version::Release;
+use serde_json::{Map, Value};
+use tracing::warn;
+
+/// Flags that `up` sets or cannot honour, by the beginnings of their names, and what to do instead.
+type Refused = &'static [(&'static [&'static str], &'static str)];
+
+const OF_APISERVER: Refused = &[
+    (&["bind-address", "secure-port"], "use the flag --api"),
+    (&["emulated-version"], "use the flag --emulated-version"),
+    (&["advertise-address"], "use the flag --advertise"),
+    (&["tls-cert-file", "tls-private-key-file", "cert-dir"], "use the flag --tls-san, or tls-sni-cert-key"),
+    (
+        &["client-ca-file", "requestheader-", "proxy-client-", "kubelet-client-", "service-account-signing-"],
+        "up uses the keys in the folder pki",
+    ),
+    (&["etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile"], "up runs a store of its own"),
+    (&["enable-bootstrap-token-auth"], "members and nodes join by such tokens"),
+    (&["tracing-", "logging-", "vmodule"], "up exports no traces, and RUST_LOG chooses what it logs"),
+];
+
+const OF_STORE: Refused = &[
+    (&["listen-client-", "listen-peer-", "advertise-"], "use the flags --store, --peer and --advertise"),
+    (
+        &["name", "data-dir", "initial-cluster", "initial-advertise-", "discovery"],
+        "use the flags --dir and --join",
+    ),
+    (
+        &[
+            "cert-file",
+            "key-file",
+            "trusted-ca-",
+            "client-cert-",
+            "client-key-",
+            "client-crl-",
+            "auto-tls",
+            "peer-",
+        ],
+        "up uses the keys in the folder pki",
+    ),
+    (
+        &["host-whitelist", "cors", "config-file"],
+        "the store of up serves no web pages and reads no other file",
+    ),
+    (
+        &["log-", "enable-distributed-", "distributed-"],
+        "up exports no traces, and RUST_LOG chooses what it logs",
+    ),
+];
+
+/// Ends of the names of flags whose values are paths.
+const PATHS: &[&str] = &["-file", "-path", "config", "-authority"];
+
+/// The settings of the parts, before `up` adds its own.
+pub(crate) struct Parts {
+    pub(crate) release: Release,
+    pub(crate) apiserver: apiserver::Config,
+    /// Names of the API server's flags in the file.
+    pub(crate) apiserver_flags: Vec<String>,
+    pub(crate) store: store::Config,
+    pub(crate) scheduler: scheduler::Settings,
+    pub(crate) pod_ranges: controllers::PodRanges,
+}
+
+impl Parts {
+    /// Without a file.
+    pub(crate) fn of(release: Release) -> Parts {
+        Parts {
+            release,
+            apiserver: apiserver::Config::emulating(release),
+            apiserver_flags: Vec::new(),
+            store: store::Config::new("", ""),
+            scheduler: scheduler::Settings::default(),
+            pod_ranges: controllers::PodRanges::default(),
+        }
+    }
+
+    pub(crate) fn read(path: &Path, release: Release) -> Result<Parts> {
+        let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        Parts::parse(&bytes, path.parent().unwrap_or(path), release)
+            .with_context(|| path.display().to_string())
+    }
+
+    pub(crate) fn has_apiserver_flag(&self, name: &str) -> bool {
+        self.apiserver_flags.iter().any(|given| given == name)
+    }
+
+    /// Relative paths begin at `folder`.
+    fn parse(bytes: &[u8], folder: &Path, release: Release) -> Result<Parts> {
+        let (sections, duplicates) = yaml::decode(bytes)?;
+        if let Some(duplicate) = duplicates.first() {
+            bail!("{duplicate}");
+        }
+        let mut parts = Parts::of(release);
+        for (section, flags) in members(sections).context("the file must be a map of sections")? {
+            let flags = members(flags).with_context(|| format!("{section} must be a map of flags"))?;
+            let flags: Result<Vec<_>> =
+                flags.into_iter().map(|(name, value)| flag(&name, value, folder)).collect();
+            let read = flags.and_then(|flags| match section.as_str() {
+                "apiserver" => parts.read_apiserver(&flags),
+                "store" => parts.read_store(&flags),
+                "scheduler" => only(&flags, "config", |path| {
+                    parts.scheduler = scheduler::Settings::read(Path::new(path))?;
+                    Ok(())
+                }),
+                "controllers" => only(&flags, "cluster-cidr", |ranges| {
+                    parts.pod_ranges = ranges.parse().map_err(anyhow::Error::msg)?;
+                    Ok(())
+                }),
+                _ => bail!("no such section; there are apiserver, store, scheduler and controllers"),
+            });
+            read.context(section)?;
+        }
+        Ok(parts)
+    }
+
+    fn read_apiserver(&mut self, flags: &[Flag]) -> Result<()> {
+        let mut warnings = Vec::new();
+        let mut arguments = arguments(flags, OF_APISERVER)?;
+        arguments.push(format!("--emulated-version={}", self.release).into());
+        let parsed = apiserver::Flags::parse_from(arguments, &mut warnings).map_err(|error| {
+            anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+        })?;
+        self.apiserver = parsed.into_config(&mut warnings)?;
+        self.apiserver_flags = flags.iter().map(|flag| flag.name.clone()).collect();
+        // The others are about flags that are missing, which `up` does not need.
+        let is_given = |warning: &&String| flags.iter().any(|flag| warning.contains(&flag.name));
+        warnings.iter().filter(is_given).for_each(|warning| warn!("{warning}"));
+        Ok(())
+    }
+
+    fn read_store(&mut self, flags: &[Flag]) -> Result<()> {
+        let parsed = store::Flags::parse(arguments(flags, OF_STORE)?, [])?;
+        parsed.warnings.iter().for_each(|warning| warn!("{warning}"));
+        self.store = store::Config::from_flags(&parsed)?;
+        Ok(())
+    }
+}
+
+struct Flag {
+    name: String,
+    /// It is repeated for each of them.
+    values: Vec<String>,
+}
+
+fn members(value: Value) -> Option<Map<String, Value>> {
+    match value {
+        Value::Null => Some(Map::new()),
+        Value::Object(members) => Some(members),
+        _ => None,
+    }
+}
+
+/// A list repeats the flag, and a map repeats it with `KEY=VALUE`.
+fn flag(name: &str, value: Value, folder: &Path) -> Result<Flag> {
+    let name = name.trim_start_matches('-').replace('_', "-");
+    let is_path = PATHS.iter().any(|end| name.ends_with(end)) && name != "runtime-config";
+    let text = |value: &Value| match value {
+        Value::String(path) if is_path && !["", "-"].contains(&path.as_str()) => {
+            Ok(folder.join(path).display().to_string())
+        }
+        Value::String(text) => Ok(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
+        _ => Err(anyhow!("{name} needs a text, a number, true or false")),
+    };
+    let values: Result<Vec<String>> = match &value {
+        Value::Array(items) => items.iter().map(text).collect(),
+        Value::Object(pairs) => {
+            pairs.iter().map(|(key, value)| Ok(format!("{key}={}", text(value)?))).collect()
+        }
+        value => text(value).map(|text| vec![text]),
+    };
+    Ok(Flag { values: values?, name })
+}
+
+fn arguments(flags: &[Flag], refused: Refused) -> Result<Vec<OsString>> {
+    let mut arguments = Vec::new();
+    for Flag { name, values } in flags {
+        if let Some((_, why)) =
+            refused.iter().find(|(starts, _)| starts.iter().any(|start| name.starts_with(start)))
+        {
+            bail!("{name} cannot be set here: {why}");
+        }
+        arguments.extend(values.iter().map(|value| format!("--{name}={value}").into()));
+    }
+    Ok(arguments)
+}
+
+/// For a section with one flag.
+fn only(flags: &[Flag], name: &str, mut read: impl FnMut(&str) -> Result<()>) -> Result<()> {
+    flags.iter().try_for_each(|flag| match flag.name == name {
+        true => read(&flag.values.join(",")),
+        false => bail!("{} cannot be set here; the section has only {name}", flag.name),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Parts, String> {
+        Parts::parse(text.as_bytes(), Path::new("/etc/binnacle"), Release::DEFAULT)
+            .map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn flags_are_texts_numbers_lists_or_maps_and_paths_begin_at_the_file() {
+        let parts = parse(
+            "\u{feff}apiserver:\r\n  --max-requests-inflight: 7\r\n  api_audiences: [a, b]\r\n  audit-policy-file: audit.yaml\r\n  \
+             feature-gates: {AllowUnsafeMalformedObjectDeletion: true}\r\nstore: {quota-backend-bytes: 8000000000}\r\nscheduler:\r\n",
+        )
+        .unwrap();
+        assert_eq!(parts.apiserver.max_requests_inflight, 7);
+        assert_eq!(parts.apiserver.api_audiences, ["a", "b"]);
+        assert_eq!(parts.apiserver.audit.policy_file.unwrap(), Path::new("/etc/binnacle/audit.yaml"));
+        assert!(parts.apiserver.feature_gates.is_on("AllowUnsafeMalformedObjectDeletion"));
+        assert_eq!(parts.store.quota_backend_bytes, 8_000_000_000);
+        assert!(parse("").unwrap().apiserver_flags.is_empty());
+    }
+
+    #[test]
+    fn what_would_have_no_effect_is_refused() {
+        for (text, expected) in [
+            ("api: {}", "api: no such section"),
+            ("apiserver: {no-such: 1}", "apiserver: unknown flag: --no-such"),
+            ("apiserver: {secure-port: 1}", "apiserver: secure-port cannot be set here: use the flag --api"),
+            ("apiserver: {oidc-client-id: }", "apiserver: oidc-client-id needs a text"),
+            ("apiserver: [a]", "apiserver must be a map of flags"),
+            ("store: {data-dir: x}", "store: data-dir cannot be set here"),
+            ("store: {heartbeat-interval: 0}", "store: --heartbeat-interval must be >0"),
+            ("controllers: {leader-elect: true}", "controllers: leader-elect cannot be set here"),
+            ("store: {}\nstore: {}", "duplicate field"),
+        ] {
+            let error = parse(text).err().unwrap();
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
+    }
+}

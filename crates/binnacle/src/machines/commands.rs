@@ -1,0 +1,182 @@
+//! `binnacle member`: lists and removes members, and makes and revokes tokens.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use http::Method;
+use kubeclient::{Client, DeleteOptions, Endpoint, Transport};
+use serde::Deserialize;
+use statuspage::MEMBERS_PATH;
+use tracing::Level;
+
+use super::token::{self, JoinToken};
+use crate::cli::{self, Access, MemberAction};
+use crate::kubeconfig;
+use crate::logging::{self, Format};
+use crate::shell::{printable, say};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A cluster as a command reaches it.
+pub(super) struct Cluster {
+    pub(super) endpoint: Endpoint,
+    pub(super) client: Client,
+}
+
+/// The answer to `GET members`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Members {
+    /// The name of the member that has answered.
+    #[serde(rename = "self")]
+    pub(super) own: String,
+    pub(super) members: Vec<Member>,
+    error: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) id: String,
+    /// Empty unless it runs with `--advertise`.
+    pub(super) api: String,
+    pub(super) peer: String,
+    pub(super) learner: bool,
+    pub(super) leader: bool,
+    pub(super) has_leader: bool,
+    pub(super) applied: u64,
+    pub(super) bytes_in_use: u64,
+    pub(super) quota: u64,
+    pub(super) alarms: Vec<String>,
+    /// Why its store does not answer.
+    pub(super) error: Option<String>,
+}
+
+impl Member {
+    pub(super) fn label(&self) -> &str {
+        if self.name.is_empty() { &self.id } else { &self.name }
+    }
+
+    fn role(&self) -> &'static str {
+        match self {
+            Member { error: Some(_), .. } => "no answer",
+            Member { leader: true, .. } => "leader",
+            Member { learner: true, .. } => "learner",
+            Member { has_leader: true, .. } => "follower",
+            _ => "no leader",
+        }
+    }
+}
+
+impl Cluster {
+    pub(super) fn open(access: &Access) -> Result<Cluster> {
+        logging::install(Format::Text, Level::WARN);
+        let config = kubeconfig::find(access.kubeconfig.as_deref())?;
+        Cluster::at(kubeconfig::endpoint(&config, access.context.as_deref())?)
+    }
+
+    fn at(endpoint: Endpoint) -> Result<Cluster> {
+        let client = Client::new(Transport::connect(endpoint.clone())?, "binnacle").with_timeout(TIMEOUT);
+        Ok(Cluster { endpoint, client })
+    }
+
+    /// With the same credentials.
+    pub(super) fn through(&self, servers: Vec<String>) -> Result<Cluster> {
+        Cluster::at(Endpoint { servers, ..self.endpoint.clone() })
+    }
+
+    pub(super) async fn members(&self) -> Result<Members> {
+        let members: Members = match self.client.request(Method::GET, MEMBERS_PATH, None).await {
+            Err(error) if error.is_not_found() => {
+                bail!("this API server is no part of `binnacle up` or `local-cluster`")
+            }
+            answer => serde_json::from_value(answer?).context("cannot read the list of members")?,
+        };
+        if !members.error.is_empty() {
+            bail!("the store does not list its members: {}", members.error);
+        }
+        Ok(members)
+    }
+}
+
+pub(crate) async fn run(options: cli::Member) -> Result<()> {
+    let action = options.action.context("say what to do: list, token, revoke, remove or leave")?;
+    let cluster = Cluster::open(&options.access)?;
+    match action {
+        MemberAction::List => list(&cluster).await,
+        MemberAction::Token { uses, ttl } => {
+            let Members { own, members, .. } = cluster.members().await?;
+            let reachable = members.iter().find(|member| member.name == own && !member.api.is_empty());
+            let url = &reachable
+                .context("other machines cannot reach this cluster; start `up` with --advertise IP")?
+                .api;
+            let authority = cluster.endpoint.ca_pem.clone().unwrap_or_default();
+            say(&join_command(
+                &printable(url),
+                &token::for_members(&cluster.client, &authority, uses, ttl).await?,
+            ));
+            Ok(())
+        }
+        MemberAction::Revoke { token } => {
+            let id = token.trim().split('.').next().unwrap_or_default();
+            match token::secrets(&cluster.client)
+                .delete(&token::secret_name(id), &DeleteOptions::default())
+                .await
+            {
+                Err(error) if error.is_not_found() => bail!("there is no token {id}; it may have expired"),
+                deleted => deleted?,
+            };
+            say(&format!("the token {id} is revoked"));
+            Ok(())
+        }
+        MemberAction::Remove { name } => remove(&cluster, &cluster.members().await?, &name).await,
+        MemberAction::Leave => {
+            // No other member may answer in its place.
+            let cluster = cluster.through(cluster.endpoint.servers.iter().take(1).cloned().collect())?;
+            let members = cluster.members().await?;
+            remove(&cluster, &members, &members.own).await
+        }
+    }
+}
+
+pub(crate) fn join_command(url: &str, token: &JoinToken) -> String {
+    format!("binnacle up --join {url} --token {token}")
+}
+
+async fn list(cluster: &Cluster) -> Result<()> {
+    let members = cluster.members().await?.members;
+    let width = members.iter().map(|member| member.api.len()).max().unwrap_or(0).max(3) + 3;
+    say(&format!("{:<7}{:<12}{:<width$}PEER", "NAME", "ROLE", "API"));
+    for member in &members {
+        let api = if member.api.is_empty() { "-" } else { &member.api };
+        say(&printable(&format!("{:<6} {:<12}{api:<width$}{}", member.label(), member.role(), member.peer)));
+    }
+    Ok(())
+}
+
+async fn remove(cluster: &Cluster, members: &Members, name: &str) -> Result<()> {
+    let (named, others): (Vec<&Member>, Vec<_>) =
+        members.members.iter().partition(|member| member.label() == name);
+    if named.is_empty() {
+        bail!(
+            "there is no member {name}; there are {}",
+            others.iter().map(|member| member.label()).collect::<Vec<_>>().join(", ")
+        );
+    }
+    // A member that removes itself ends before it can answer.
+    let answering = others
+        .iter()
+        .filter(|member| name == members.own && member.error.is_none() && !member.api.is_empty());
+    let servers: Vec<String> = answering.map(|member| member.api.clone()).collect();
+    let client = if servers.is_empty() { cluster.client.clone() } else { cluster.through(servers)?.client };
+    let removed = client.request(Method::DELETE, &format!("{MEMBERS_PATH}/{name}"), None).await;
+    removed.with_context(|| format!("cannot remove {name}"))?;
+    say(&printable(&format!(
+        "{name} is removed. Stop it if it still runs, and delete its folder, which has the cluster's keys"
+    )));
+    if others.iter().filter(|member| !member.learner).count() == 2 {
+        say("2 members are left. Until a third joins, the cluster stops if either is lost");
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! The certificates of a member and of its administrator, and their renewal.
+//!
+//! Store and API server read the files again when they change. Not here: how they are made and checked (pki.rs).
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use kubeclient::{Cluster, Credentials, KubeConfig};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::Plan;
+use crate::folder::write_atomically;
+use crate::pki::{Identity, KeyPairFiles, Pki};
+
+/// The common name of the certificate that the API server shows to aggregated ones.
+pub(super) const FRONT_PROXY: &str = "front-proxy-client";
+const SERVICE_NAMES: [&str; 4] =
+    ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+const CHECK_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) struct Certificates {
+    pub(super) server: KeyPairFiles,
+    /// For the logs and sessions of pods on kubelets that have joined.
+    pub(super) to_kubelets: KeyPairFiles,
+    /// For aggregated API servers, with the CA by which they verify it.
+    pub(super) front_proxy: (PathBuf, KeyPairFiles),
+    /// With the store's CA; `None` if the store listens on loopback.
+    pub(super) store: Option<(PathBuf, KeyPairFiles)>,
+}
+
+/// Keeps the certificates that are still good.
+pub(super) fn issue_all(plan: &Plan, pki: &Pki) -> Result<Certificates> {
+    let client = |pki: &Pki, file: &str, common_name: &str, organizations: &[&str]| {
+        let file = &format!("apiserver-{}-{file}", plan.name);
+        pki.issue(&Identity { file, common_name, organizations, dns_names: &[], addresses: &[] })
+    };
+    let front_proxy = pki.front_proxy()?;
+    Ok(Certificates {
+        server: issue_server(plan, pki)?,
+        to_kubelets: client(pki, "kubelet-client", "kube-apiserver-kubelet-client", &["system:masters"])?,
+        front_proxy: (front_proxy.trust_anchor(), client(&front_proxy, "client", FRONT_PROXY, &[])?),
+        store: plan.advertised.map(|address| issue_store(plan, &pki.store()?, address)).transpose()?,
+    })
+}
+
+/// Runs until `stop`.
+pub(super) async fn renew(plan: Arc<Plan>, pki: Arc<Pki>, stop: CancellationToken) -> Result<()> {
+    while stop.run_until_cancelled(tokio::time::sleep(CHECK_PERIOD)).await.is_some() {
+        if let Err(error) = issue_all(&plan, &pki) {
+            warn!(error = format!("{error:#}"), "failed to renew the certificates, retrying");
+        }
+    }
+    Ok(())
+}
+
+fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {
+    let mut names: Vec<String> = ["localhost"].into_iter().chain(SERVICE_NAMES).map(str::to_owned).collect();
+    let mut addresses: Vec<IpAddr> = LOOPBACK.into_iter().chain(plan.advertised).collect();
+    // The Service `kubernetes` keeps its address if the order of the families changes.
+    addresses.extend(plan.service_ranges.all().iter().map(|range| range.address(1)));
+    if !plan.api.ip().is_loopback() {
+        names.extend(machine_name()); // other machines may connect by host name
+    }
+    if !plan.api.ip().is_unspecified() {
+        addresses.push(plan.api.ip());
+    }
+    for name in &plan.server_names {
+        match name.parse() {
+            Ok(address) => addresses.push(address),
+            Err(_) => names.push(name.clone()),
+        }
+    }
+    addresses.sort_unstable();
+    addresses.dedup();
+    pki.issue(&Identity {
+        file: &format!("apiserver-{}", plan.name),
+        common_name: "kube-apiserver",
+        organizations: &[],
+        dns_names: &names,
+        addresses: &addresses,
+    })
+}
+
+/// One certificate serves clients and peers, and is shown to other members.
+fn issue_store(plan: &Plan, pki: &Pki, advertised: IpAddr) -> Result<(PathBuf, KeyPairFiles)> {
+    let listening = Some(plan.store.ip()).filter(|address| !address.is_unspecified());
+    let addresses: Vec<IpAddr> = LOOPBACK.into_iter().chain([advertised]).chain(listening).collect();
+    let files = pki.issue(&Identity {
+        file: "member",
+        common_name: &plan.name,
+        organizations: &[],
+        dns_names: &["localhost".to_owned()],
+        addresses: &addresses,
+    })?;
+    Ok((pki.trust_anchor(), files))
+}
+
+pub(super) fn machine_name() -> Option<String> {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned();
+    rustls::pki_types::DnsName::try_from(name.as_str()).is_ok().then_some(name)
+}
+
+/// The administrator's certificate, in the group `system:masters`.
+pub(crate) fn issue_admin(pki: &Pki) -> Result<KeyPairFiles> {
+    pki.issue(&Identity {
+        file: "admin",
+        common_name: "admin",
+        organizations: &["system:masters"],
+        dns_names: &[],
+        addresses: &[],
+    })
+}
+
+/// Writes the administrator's kubeconfig with a context per server (name, URL); the first one is current.
+pub(crate) fn write_kubeconfig(
+    path: &Path,
+    servers: &[(&str, String)],
+    pki: &Pki,
+    admin: &KeyPairFiles,
+) -> Result<()> {
+    let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let credentials = Credentials::certificate(&read(&admin.certificate)?, &read(&admin.key)?);
+    let authority = read(&pki.trust_anchor())?;
+    let mut kubeconfig = KubeConfig::default();
+    for (name, url) in servers {
+        let cluster = Cluster::embedded(url, &authority);
+        kubeconfig.add_context_for(name, cluster, "admin", credentials.clone());
+    }
+    write_atomically(path, kubeconfig.to_yaml().as_bytes(), 0o600)
+}

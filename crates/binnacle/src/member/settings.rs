@@ -1,0 +1,188 @@
+//! The settings of a member, and those of its store and API server that follow from them.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use apimachinery::cidr::ServiceRanges;
+
+use super::certificates::{Certificates, FRONT_PROXY, machine_name};
+use crate::config_file::Parts;
+use crate::pki::Pki;
+use crate::shell::reachable;
+
+/// At most about 20 MB: the current log and a few older, compressed ones.
+const AUDIT_ROTATION: apiserver::AuditRotation =
+    apiserver::AuditRotation { size_mb_max: 10, age_days_max: 0, backups_max: 5, compress: true };
+
+const SERVICE_ACCOUNT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
+/// So that machines can join at the same time, and one that has failed to does not block the others.
+const LEARNERS_MAX: usize = 7;
+
+pub(crate) struct Plan {
+    pub(crate) name: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) api: SocketAddr,
+    pub(crate) store: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    /// The address at which other machines reach those three. With it, the store requires TLS.
+    pub(crate) advertised: Option<IpAddr>,
+    /// Name and peer URL of each member. Empty: this one alone.
+    pub(crate) initial_cluster: Vec<(String, String)>,
+    /// Whether the cluster existed before this member.
+    pub(crate) has_joined: bool,
+    pub(crate) simulated_nodes: u16,
+    pub(crate) service_ranges: ServiceRanges,
+    pub(crate) controllers: controllers::Selection,
+    /// More names and addresses for the API server's certificate.
+    pub(crate) server_names: Vec<String>,
+    /// Whether writes are synced.
+    pub(crate) is_durable: bool,
+    /// Whether to make a key for Secrets. One that exists is always used.
+    pub(crate) encrypts_secrets: bool,
+    pub(crate) parts: Parts,
+}
+
+impl Plan {
+    /// Nobody else uses the data folder or can join, so all earlier processes of this member have ended.
+    pub(super) fn is_alone(&self) -> bool {
+        self.initial_cluster.len() <= 1 && self.advertised.is_none()
+    }
+
+    pub(crate) fn api_url(&self) -> String {
+        format!("https://{}", self.outside(self.api).unwrap_or(reachable(self.api)))
+    }
+
+    pub(super) fn peer_url(&self) -> String {
+        self.store_url_at(self.outside(self.peer).unwrap_or(self.peer))
+    }
+
+    /// For clients on this machine.
+    pub(crate) fn own_store_url(&self) -> String {
+        self.store_url_at(reachable(self.store))
+    }
+
+    fn outside(&self, listener: SocketAddr) -> Option<SocketAddr> {
+        self.advertised.map(|address| (address, listener.port()).into())
+    }
+
+    fn store_url_at(&self, address: SocketAddr) -> String {
+        format!("{}://{address}", if self.advertised.is_some() { "https" } else { "http" })
+    }
+
+    pub(super) fn store_config(&self, certificates: &Certificates) -> Result<store::Config> {
+        let url = |address| self.store_url_at(address).parse::<store::Url>();
+        let tls = certificates.store.as_ref().map(|(authority, files)| store::TlsFiles {
+            cert_file: files.certificate.clone(),
+            key_file: files.key.clone(),
+            trusted_ca_file: Some(authority.clone()),
+            client_cert_auth: true,
+            ..store::TlsFiles::default()
+        });
+        let alone = [(self.name.clone(), self.peer_url())];
+        let members = if self.initial_cluster.is_empty() { &alone[..] } else { &self.initial_cluster[..] };
+        let members = members.iter().map(|(name, url)| Ok((name.clone(), url.parse()?)));
+        let given = self.parts.store.clone();
+        Ok(store::Config {
+            name: self.name.clone(),
+            data_dir: self.data_dir.clone(),
+            listen_client_urls: vec![url(self.store)?],
+            advertise_client_urls: vec![url(self.outside(self.store).unwrap_or(self.store))?],
+            listen_peer_urls: vec![url(self.peer)?],
+            initial_advertise_peer_urls: vec![self.peer_url().parse()?],
+            initial_cluster: members.collect::<Result<_>>()?,
+            initial_cluster_state: match self.has_joined {
+                true => store::ClusterState::Existing,
+                false => store::ClusterState::New,
+            },
+            client_tls: tls.clone(),
+            peer_tls: tls,
+            learners_max: given.learners_max.max(LEARNERS_MAX),
+            fsync: self.is_durable && given.fsync,
+            allowed_hosts: self.server_names.iter().cloned().chain(machine_name()).collect(),
+            // The store has no users, and holds every Secret.
+            refuses_web_pages: true,
+            ..given
+        })
+    }
+
+    pub(super) fn apiserver_config(
+        &self,
+        pki: &Pki,
+        certificates: &Certificates,
+        log_dir: &Path,
+    ) -> Result<apiserver::Config> {
+        let Certificates { server, to_kubelets, front_proxy: (front_proxy_ca, to_servers), .. } =
+            certificates;
+        let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
+        let mut config = apiserver::Config {
+            bind_address: self.api.ip(),
+            secure_port: self.api.port(),
+            advertise_address: self.advertised,
+            tls_cert_file: Some(server.certificate.clone()),
+            tls_private_key_file: Some(server.key.clone()),
+            tls_self_signed: false,
+            client_ca_file: Some(pki.trust_anchor()),
+            front_proxy: apiserver::FrontProxyConfig {
+                client_ca_file: Some(front_proxy_ca.clone()),
+                allowed_names: texts(&[FRONT_PROXY]),
+                username_headers: texts(&["X-Remote-User"]),
+                uid_headers: texts(&["X-Remote-Uid"]),
+                group_headers: texts(&["X-Remote-Group"]),
+                extra_header_prefixes: texts(&["X-Remote-Extra-"]),
+            },
+            proxy_client_cert_file: Some(to_servers.certificate.clone()),
+            proxy_client_key_file: Some(to_servers.key.clone()),
+            kubelet_client_certificate: Some(to_kubelets.certificate.clone()),
+            kubelet_client_key: Some(to_kubelets.key.clone()),
+            bootstrap_token_auth: true,
+            service_cluster_ip_range: self.service_ranges.to_string(),
+            service_account_signing_key_file: Some(pki.service_account_key()?),
+            ..self.parts.apiserver.clone()
+        };
+        // Tokens of the usual issuer stay valid.
+        config.service_account_issuers.push(SERVICE_ACCOUNT_ISSUER.to_owned());
+        if !self.parts.has_apiserver_flag("kubelet-preferred-address-types") {
+            // Names of nodes are often unknown to DNS.
+            config.kubelet_preferred_address_types = texts(&["InternalIP", "ExternalIP", "Hostname"]);
+        }
+        if !self.parts.apiserver_flags.iter().any(|flag| flag.starts_with("audit-log-max")) {
+            config.audit.rotation = AUDIT_ROTATION;
+        }
+        config.audit.log_path.get_or_insert_with(|| log_dir.join("audit.log"));
+        config.audit.routine = config.audit.policy_file.is_some();
+        // The controllers that the first and the last one rely on run in this process.
+        let plugins = texts(&["ServiceAccount", "NodeRestriction", "TaintNodesByCondition"]).into_iter();
+        config
+            .enable_admission_plugins
+            .extend(plugins.filter(|name| !config.disable_admission_plugins.contains(name)));
+        if self.encrypts_secrets || pki.encryption_file().exists() {
+            ensure!(
+                config.encryption_file.is_none(),
+                "encryption-provider-config cannot be used with --encrypt-secrets; copy the key in {} into it and delete that file",
+                pki.encryption_file().display()
+            );
+            config.encryption_file = Some(pki.encryption_file());
+        }
+        Ok(config)
+    }
+}
+
+/// A store without TLS that advertises the addresses at which it listens.
+pub(crate) fn local_store(
+    name: &str,
+    data_dir: &Path,
+    client: SocketAddr,
+    peer: SocketAddr,
+) -> store::Config {
+    let (client, peer) = (vec![store::Url::http(client)], vec![store::Url::http(peer)]);
+    store::Config {
+        listen_client_urls: client.clone(),
+        advertise_client_urls: client,
+        listen_peer_urls: peer.clone(),
+        initial_advertise_peer_urls: peer,
+        // The store has no users.
+        refuses_web_pages: true,
+        ..store::Config::new(name, data_dir)
+    }
+}
