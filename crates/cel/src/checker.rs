@@ -357,7 +357,7 @@ impl Checker<'_> {
             }
         }
         types.insert(0, self.expr(target));
-        match library::overloads(function) {
+        match self.overloads(function) {
             Some(overloads) => self.resolve(expr, call, function, overloads, types, true),
             None => self.undeclared(expr.id, function),
         }

@@ -69,6 +69,7 @@ pub(crate) fn serve(
             None => return Ok(response::page_not_found()),
         },
         (false, [name, _]) if is_built_in(catalog, name) => return Err(Status::no_such_resource()),
+        (true, [_]) => return Err(Status::no_such_resource()),
         _ => return Ok(response::page_not_found()),
     };
     Ok(document.respond_without_etag(response::JSON, headers))
