@@ -3,12 +3,13 @@
 //! Invariants: these writes never delay a binding. A few tasks write them. A newer record of a pod replaces one that
 //! still waits, so there are never more records than pods. Decisions of placed pods wait while other pods need a node.
 //! If too many wait, they are omitted, because they can be computed again (account.rs). An unchanged condition is not
-//! written again.
+//! written again. A condition or nomination never reaches a pod that has been bound meanwhile.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use apimachinery::views::{ViewMut, corev1};
+use apimachinery::meta;
+use apimachinery::views::{View, ViewMut, corev1};
 use kubeclient::{Client, Error, Patch, Term};
 use serde_json::{Value, json};
 use supervise::Tasks;
@@ -183,9 +184,24 @@ impl Records {
         }
     }
 
-    async fn patch_status(&self, pod: &Pod, patch: Value) -> Result<(), Error> {
+    /// The binding of a later attempt can overtake this write, so the patch names a version of the pod without a node.
+    async fn patch_status(&self, pod: &Pod, mut patch: Value) -> Result<(), Error> {
         let pods = self.client.api("", "v1", "pods").namespace(&pod.namespace);
-        pods.patch_status(&pod.name, &Patch::Strategic(patch)).await.map(drop)
+        let mut version = meta::of(&pod.object).resource_version().to_owned();
+        loop {
+            meta::of_mut(&mut patch).set_resource_version(&version);
+            match pods.patch_status(&pod.name, &Patch::Strategic(patch.clone())).await {
+                Err(error) if error.is_conflict() => {}
+                result => return result.map(drop),
+            }
+            let Some(current) = pods.get_opt(&pod.name).await? else { return Ok(()) };
+            if meta::of(&current).uid() != &*pod.uid
+                || !corev1::Pod::of(&current).spec().node_name().is_empty()
+            {
+                return Ok(());
+            }
+            meta::of(&current).resource_version().clone_into(&mut version);
+        }
     }
 }
 

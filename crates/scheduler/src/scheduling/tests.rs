@@ -211,6 +211,27 @@ async fn pods_of_lower_priority_leave_and_the_room_is_kept() {
     term.end().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_condition_that_a_binding_overtakes_is_not_written() {
+    let mut server = Server::start();
+    let term = server.term(&PendingBindings::default());
+    let (_nodes, pods) =
+        server.answer_watches(&[node("n1", true)], &[pod("a", 2, Some("n1")), pod("b", 3, None)]).await;
+    let unscheduled = format!("condition of b: {FULL}");
+    let first = server.expect_request(&unscheduled).await;
+    assert_eq!(first.body["metadata"]["resourceVersion"], "3");
+    first.conflict();
+    server.expect_request("read b").await.answer(200, pod("b", 10, None));
+    let second = server.expect_request(&unscheduled).await;
+    assert_eq!(second.body["metadata"]["resourceVersion"], "10");
+    pods.send(event("DELETED", pod("a", 11, Some("n1")))).unwrap();
+    server.expect_request("bind b to n1").await.answer(201, json!({}));
+    second.conflict();
+    server.expect_request("read b").await.answer(200, pod("b", 12, Some("n1")));
+    server.expect_no_request().await;
+    term.end().await;
+}
+
 fn claim(version: u64, annotations: Value, volume: &str) -> Value {
     json!({"metadata": {"name": "claim", "namespace": "d", "uid": "c", "resourceVersion": version.to_string(),
             "annotations": annotations},

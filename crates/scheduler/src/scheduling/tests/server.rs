@@ -15,6 +15,7 @@ pub(super) type Frames = mpsc::UnboundedSender<Value>;
 
 pub(super) struct HeldRequest {
     pub(super) what: String,
+    pub(super) body: Value,
     pub(super) answer: oneshot::Sender<Answer>,
 }
 
@@ -168,7 +169,7 @@ async fn serve(
         _ => return Ok(Response::new(full_body(body.to_string()))),
     };
     let (answer, answered) = oneshot::channel();
-    requests.send(HeldRequest { what, answer })?;
+    requests.send(HeldRequest { what, body, answer })?;
     let (code, body) = match answered.await {
         Ok(answer) => answer?,
         Err(_) => std::future::pending().await, // the test dropped the request: it gets no response
