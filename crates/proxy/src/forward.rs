@@ -28,6 +28,7 @@ use tracing::debug;
 use crate::kubelet::Kubelets;
 use crate::links::Rewriter;
 use crate::throttle::Throttled;
+use crate::websocket::log::LogSession;
 use crate::websocket::{Session, upgrade_of};
 
 /// Limit of upgraded connections.
@@ -77,6 +78,33 @@ impl Proxies {
             upgrade_slots: Arc::new(Semaphore::new(UPGRADED_MAX)),
             sessions: Tasks::new("proxies"),
         })
+    }
+
+    /// Responds with 101, and sends the log after the upgrade.
+    pub(crate) fn send_log(
+        &self,
+        request: &Authorized,
+        session: LogSession,
+        log: Body,
+    ) -> Result<Response<Body>, Status> {
+        let client = request.parts().extensions.get::<OnUpgrade>().cloned();
+        let client = client.ok_or_else(|| Status::internal("this connection cannot be upgraded"))?;
+        let (slot, switched) = (self.slot()?, session.response());
+        self.spawn_upgraded(slot, async move { session.run(TokioIo::new(client.await?), log).await });
+        Ok(switched)
+    }
+
+    fn spawn_upgraded(
+        &self,
+        slot: OwnedSemaphorePermit,
+        connection: impl Future<Output = Result<(), outbound::BoxError>> + Send + 'static,
+    ) {
+        self.sessions.spawn_isolated("upgraded connection", async move {
+            let _slot = slot;
+            if let Err(error) = connection.await {
+                debug!(%error, "an upgraded connection ended with an error");
+            }
+        });
     }
 
     fn slot(&self) -> Result<OwnedSemaphorePermit, Status> {
@@ -166,14 +194,7 @@ impl ForwardedRequest {
         let response = endpoint.send(request).await.map_err(ForwardError::Server)?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return match client.zip(slot) {
-                Some((client, slot)) => Ok(upgrade_connection(
-                    &proxies.sessions,
-                    response,
-                    client,
-                    slot,
-                    session,
-                    proxies.bytes_per_s_max,
-                )),
+                Some((client, slot)) => Ok(upgrade_connection(proxies, response, client, slot, session)),
                 None => Err(ForwardError::Refused(Status::internal("this connection cannot be upgraded"))),
             };
         }
@@ -196,12 +217,11 @@ impl ForwardedRequest {
 
 /// Responds with 101 and connects both streams after the upgrade.
 fn upgrade_connection(
-    tasks: &Tasks,
+    proxies: &Proxies,
     mut response: Response<Body>,
     client: OnUpgrade,
     slot: OwnedSemaphorePermit,
     session: Option<Session>,
-    bytes_per_s_max: Option<NonZeroU64>,
 ) -> Response<Body> {
     let switched = session.as_ref().map_or_else(
         || {
@@ -212,26 +232,15 @@ fn upgrade_connection(
         },
         Session::response,
     );
-    tasks.spawn_isolated("upgraded connection", async move {
-        let _slot = slot;
-        let both =
-            tokio::try_join!(client.map_err(outbound::BoxError::from), outbound::upgraded(&mut response));
-        let ended = match both {
-            Ok((client, server)) => {
-                let (mut client, mut server) =
-                    (TokioIo::new(client), Throttled::new(TokioIo::new(server), bytes_per_s_max));
-                match session {
-                    Some(session) => session.run(client, server).await,
-                    None => tokio::io::copy_bidirectional(&mut client, &mut server)
-                        .await
-                        .map(drop)
-                        .map_err(outbound::BoxError::from),
-                }
-            }
-            Err(error) => Err(error),
-        };
-        if let Err(error) = ended {
-            debug!(%error, "an upgraded connection ended with an error");
+    let bytes_per_s_max = proxies.bytes_per_s_max;
+    proxies.spawn_upgraded(slot, async move {
+        let (client, server) =
+            tokio::try_join!(client.map_err(outbound::BoxError::from), outbound::upgraded(&mut response))?;
+        let (mut client, mut server) =
+            (TokioIo::new(client), Throttled::new(TokioIo::new(server), bytes_per_s_max));
+        match session {
+            Some(session) => session.run(client, server).await,
+            None => Ok(tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)?),
         }
     });
     switched

@@ -26,6 +26,7 @@ use crate::forward::redirect_to_root;
 use crate::kubelet::{self, KubeletError};
 use crate::links::Route;
 use crate::location::{self, Target};
+use crate::websocket::log::LogSession;
 use crate::websocket::{Session, Streams};
 use crate::{ForwardError, ForwardedRequest, Proxies};
 
@@ -133,7 +134,7 @@ impl Connect<'_> {
                     "pod {} is on node {node_name}, which is simulated: no container was started, so there is no log\n",
                     self.name
                 );
-                return Ok(text(response::full(line)));
+                return self.send_log(response::full(line));
             }
         };
         let path = format!("/containerLogs/{}/{}/{container}?{options}", self.namespace, self.name);
@@ -141,7 +142,7 @@ impl Connect<'_> {
         let response = endpoint.send(request).await.map_err(|error| Status::unforeseen(error.to_string()))?;
         let (parts, body) = response.into_parts();
         if parts.status.is_success() {
-            return Ok(text(StreamBody::new(BodyStream::new(body)).boxed_unsync()));
+            return self.send_log(StreamBody::new(BodyStream::new(body)).boxed_unsync());
         }
         let reason =
             outbound::collect(body, REASON_BYTES_MAX).await.map(|(read, _)| read).unwrap_or_default();
@@ -151,6 +152,13 @@ impl Connect<'_> {
             StatusCode::BAD_REQUEST => Status::bad_request(reason),
             code => Status::from_http(code.as_u16(), "get", &reason),
         })
+    }
+
+    fn send_log(&self, log: Body) -> Result<Response<Body>, Status> {
+        match LogSession::of(&self.request.parts().headers)? {
+            Some(session) => self.proxies.send_log(&self.request, session, log),
+            None => Ok(text(log)),
+        }
     }
 
     /// The node of a pod, and the path of the session on its kubelet.

@@ -5,7 +5,9 @@
 //! messages. Clients with older subprotocols are forwarded unchanged, because kubelets support those.
 //! Invariants: the client is upgraded only after the kubelet was. If the kubelet disconnects, the session ends with a
 //! failure, not as if the command had succeeded. Source: apiserver util/proxy `streamtranslator.go`, `streamtunnel.go`.
-//! Not here: frames (`spdy.rs`).
+//! Not here: frames (`spdy.rs`), logs (`websocket/log.rs`).
+
+pub(crate) mod log;
 
 use std::convert::Infallible;
 use std::io;
@@ -100,20 +102,11 @@ impl Streams {
 impl Session {
     /// `streams` is `None` for forwarded ports. Returns `None` if the client is forwarded unchanged.
     pub(crate) fn of(headers: &HeaderMap, streams: Option<Streams>) -> Result<Option<Session>, Status> {
-        let is_websocket = upgrade_of(headers)
-            .is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
         let protocol = if streams.is_some() { CHANNELS } else { TUNNEL };
-        let offered = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
-        let mut offered = offered.flat_map(|value| value.split(','));
-        if !is_websocket || !offered.any(|offered| offered.trim() == protocol) {
+        if !is_asked_for(headers) || !offered_protocols(headers).any(|offered| offered == protocol) {
             return Ok(None);
         }
-        let version = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
-        let accept = headers.get(SEC_WEBSOCKET_KEY).filter(|_| version).map(accept);
-        let accept = accept.and_then(|accept| HeaderValue::try_from(accept).ok());
-        let accept =
-            accept.ok_or_else(|| Status::bad_request("the websocket's handshake is not complete"))?;
-        Ok(Some(Session { accept, streams: streams.map(Streams::list) }))
+        Ok(Some(Session { accept: accept(headers)?, streams: streams.map(Streams::list) }))
     }
 
     /// Changes the client's headers to those for the kubelet.
@@ -132,18 +125,7 @@ impl Session {
 
     /// The response to the client, after the kubelet has accepted the upgrade.
     pub(crate) fn response(&self) -> Response<Body> {
-        let mut response = Response::new(response::empty());
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let protocol = if self.streams.is_some() { CHANNELS } else { TUNNEL };
-        for (name, value) in [
-            (CONNECTION, HeaderValue::from_static("Upgrade")),
-            (UPGRADE, HeaderValue::from_static("websocket")),
-            (SEC_WEBSOCKET_ACCEPT, self.accept.clone()),
-            (SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol)),
-        ] {
-            response.headers_mut().insert(name, value);
-        }
-        response
+        switching(self.accept.clone(), Some(if self.streams.is_some() { CHANNELS } else { TUNNEL }))
     }
 
     /// Runs until one side closes the session.
@@ -152,11 +134,7 @@ impl Session {
         C: AsyncRead + AsyncWrite + Unpin,
         K: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = WebSocketConfig::default()
-            .max_message_size(Some(MESSAGE_BYTES_MAX))
-            .max_frame_size(Some(MESSAGE_BYTES_MAX));
-        let socket = WebSocketStream::from_raw_socket(client, Role::Server, Some(config)).await;
-        let (mut to_client, mut from_client) = socket.split();
+        let (mut to_client, mut from_client) = open(client).await;
         let (ended, has_exit_status) = match self.streams {
             Some(streams) => {
                 match translate_streams(&streams, &mut from_client, &mut to_client, kubelet).await {
@@ -166,29 +144,70 @@ impl Session {
             }
             None => (tunnel(&mut from_client, &mut to_client, kubelet).await, true),
         };
-        // Reads until the client has received the end. If a connection is closed with unread input, it is reset, and
-        // the client could lose the last output.
         let closing = async {
             if !has_exit_status {
                 let status = Status::internal("the connection to the kubelet ended before the command did");
                 send(&mut to_client, ERROR, status.to_value().to_string().as_bytes()).await?;
             }
-            // Clients treat any other close code as an error.
-            let end = CloseFrame { code: CloseCode::Normal, reason: "".into() };
-            to_client.send(Message::Close(Some(end))).await?;
-            while let Some(Ok(_)) = from_client.next().await {}
-            Ok::<(), tungstenite::Error>(())
+            close(&mut from_client, &mut to_client).await
         };
         drop(tokio::time::timeout(CLOSE_TIMEOUT, closing).await);
         ended
     }
 }
 
-fn accept(key: &HeaderValue) -> String {
+fn is_asked_for(headers: &HeaderMap) -> bool {
+    upgrade_of(headers).is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
+fn offered_protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim).filter(|protocol| !protocol.is_empty())
+}
+
+/// The answer to the client's key.
+fn accept(headers: &HeaderMap) -> Result<HeaderValue, Status> {
+    let version = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
+    let key = headers.get(SEC_WEBSOCKET_KEY).filter(|_| version);
+    let key = key.ok_or_else(|| Status::bad_request("the websocket's handshake is not complete"))?;
     let mut digest = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     digest.update(key.as_bytes());
     digest.update(ACCEPT_GUID);
-    STANDARD.encode(digest.finish())
+    HeaderValue::try_from(STANDARD.encode(digest.finish())).map_err(Status::internal)
+}
+
+fn switching(accept: HeaderValue, protocol: Option<&'static str>) -> Response<Body> {
+    let mut response = Response::new(response::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let headers = response.headers_mut();
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+    headers.extend(protocol.map(|protocol| (SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol))));
+    response
+}
+
+async fn open<C: AsyncRead + AsyncWrite + Unpin>(client: C) -> (ToClient<C>, FromClient<C>) {
+    let config = WebSocketConfig::default()
+        .max_message_size(Some(MESSAGE_BYTES_MAX))
+        .max_frame_size(Some(MESSAGE_BYTES_MAX));
+    WebSocketStream::from_raw_socket(client, Role::Server, Some(config)).await.split()
+}
+
+/// Reads until the client has received the end. If a connection is closed with unread input, it is reset, and the
+/// client could lose the last output.
+async fn close<C>(
+    from_client: &mut FromClient<C>,
+    to_client: &mut ToClient<C>,
+) -> Result<(), tungstenite::Error>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+{
+    // Clients treat any other close code as an error.
+    let end = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+    to_client.send(Message::Close(Some(end))).await?;
+    while let Some(Ok(_)) = from_client.next().await {}
+    Ok(())
 }
 
 type ToClient<C> = SplitSink<WebSocketStream<C>, Message>;

@@ -110,3 +110,41 @@ fn only_the_newest_subprotocols_are_translated() {
     assert_eq!(session("SPDY/3.1+portforward.k8s.io", None), accept);
     assert_eq!(session("v5.channel.k8s.io", None), None);
 }
+
+#[tokio::test]
+async fn a_log_comes_in_the_first_subprotocol_that_is_known() {
+    let session = |offered: &'static str| {
+        let headers = [
+            (CONNECTION, "Upgrade"),
+            (UPGRADE, "websocket"),
+            (SEC_WEBSOCKET_VERSION, "13"),
+            (SEC_WEBSOCKET_KEY, "dGhlIHNhbXBsZSBub25jZQ=="),
+            (SEC_WEBSOCKET_PROTOCOL, offered),
+        ];
+        log::LogSession::of(
+            &headers.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect(),
+        )
+    };
+    let bytes = [Message::binary(""), Message::binary("line\n")];
+    for (offered, chosen, expected) in [
+        ("", None, bytes.clone()),
+        ("binary.k8s.io", Some("binary.k8s.io"), bytes),
+        (
+            "other, base64.binary.k8s.io, binary.k8s.io",
+            Some("base64.binary.k8s.io"),
+            ["", "bGluZQo="].map(Message::text),
+        ),
+    ] {
+        let session = session(offered).unwrap().unwrap();
+        let switched = session.response();
+        assert_eq!(switched.headers().get(SEC_WEBSOCKET_PROTOCOL).map(|name| name.to_str().unwrap()), chosen);
+        let (client, server) = tokio::io::duplex(1 << 16);
+        let running = tokio::spawn(session.run(server, response::full("line\n")));
+        let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+        let messages: Vec<Message> = client.take(3).map(Result::unwrap).collect().await;
+        assert_eq!(messages[..2], expected);
+        assert!(messages[2].is_close());
+        running.await.unwrap().unwrap();
+    }
+    assert_eq!(session("other").err().map(|status| status.code), Some(403));
+}
