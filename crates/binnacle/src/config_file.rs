@@ -237,7 +237,7 @@ mod tests {
             ("store: {data-dir: x}", "store: data-dir cannot be set here"),
             ("store: {heartbeat-interval: 0}", "store: --heartbeat-interval must be >0"),
             ("controllers: {leader-elect: true}", "controllers: leader-elect cannot be set here"),
-            ("store: {}\nstore: {}", "duplicate field"),
+            ("store: {}\nstore: {}", "line 2: key \"store\" already set in map"),
         ] {
             let error = parse(text).err().unwrap();
             assert!(error.starts_with(expected), "{text}: {error}");

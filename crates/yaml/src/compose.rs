@@ -39,15 +39,14 @@ pub(crate) fn document(text: &str) -> Result<(Value, Vec<String>), DecodeError> 
             }
         }
     }
-    let complaints = composer.repeated.into_iter().map(|path| format!("duplicate field \"{path}\""));
-    Ok((read, complaints.collect()))
+    Ok((read, composer.repeated))
 }
 
 struct Composer<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// Nodes with an anchor, and their size in memory.
     anchors: BTreeMap<usize, (Value, usize)>,
-    /// Paths of duplicate members. Each enclosing node adds its name in front.
+    /// A message for each duplicate member.
     repeated: Vec<String>,
     alias_bytes: usize,
 }
@@ -105,10 +104,7 @@ impl<'a> Composer<'a> {
             if matches!(event, Event::SequenceEnd) {
                 return Ok(Value::Array(items));
             }
-            let from = self.repeated.len();
-            let item = self.node(event, &span, depth)?;
-            self.prefix(from, &format!("[{}]", items.len()));
-            items.push(item);
+            items.push(self.node(event, &span, depth)?);
         }
     }
 
@@ -124,26 +120,17 @@ impl<'a> Composer<'a> {
             let merges = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, _) if text == "<<");
             let key = self.node(event, &span, depth)?;
             let (event, value_span) = self.next()?;
-            let from = self.repeated.len();
             let value = self.node(event, &value_span, depth)?;
             if merges {
                 merge(&mut members, &mut merged, value, &value_span)?;
                 continue;
             }
             let name = scalar::name(key).map_err(|error| at(&span, error.to_string()))?;
-            self.prefix(from, &name);
             if members.contains_key(&name) && !merged.remove(&name) && self.repeated.len() < DUPLICATES_MAX {
-                self.repeated.push(name.clone());
+                self.repeated
+                    .push(format!("line {}: key {name:?} already set in map", value_span.start.line()));
             }
             members.insert(name, value);
-        }
-    }
-
-    /// Puts the parent's name in front of the paths that were added since `from`.
-    fn prefix(&mut self, from: usize, name: &str) {
-        for path in self.repeated.iter_mut().skip(from) {
-            let dot = if path.starts_with('[') { "" } else { "." };
-            *path = format!("{name}{dot}{path}");
         }
     }
 }

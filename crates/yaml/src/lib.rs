@@ -19,7 +19,7 @@ use serde_json::Value;
 pub use error::{DEPTH_MAX, DecodeError};
 
 /// Parses the only document in `bytes`, YAML or JSON, encoded as UTF-8 or UTF-16. Of a duplicate member the last
-/// value counts, and the second result has a message such as `duplicate field "a.b"` for each.
+/// value counts, and the second result has a message such as `line 3: key "b" already set in map` for each.
 pub fn decode(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
     compose::document(&encoding::text(bytes)?)
 }

@@ -145,7 +145,7 @@ fn files_saved_by_windows_tools_are_read() {
 fn duplicate_members_are_reported() {
     let (value, complaints) = decode(b"a:\n  b: 1\n  b: 2\n").unwrap();
     assert_eq!(value, json!({"a": {"b": 2}}));
-    assert_eq!(complaints, ["duplicate field \"a.b\""]);
+    assert_eq!(complaints, ["line 3: key \"b\" already set in map"]);
 }
 
 #[test]

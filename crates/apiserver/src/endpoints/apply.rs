@@ -25,7 +25,8 @@ async fn read(call: &mut Call<'_>) -> Result<(WriteOptions, Value), Status> {
         yaml::decode(&bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
     match options.field_validation {
         FieldValidation::Strict if !duplicates.is_empty() => {
-            let why = format!("error strict decoding YAML: {}", duplicates.join(", "));
+            let why = body::yaml_errors(&duplicates);
+            let why = format!("error strict decoding YAML: error converting YAML to JSON: {why}");
             return Err(Status::bad_request(why));
         }
         FieldValidation::Warn => duplicates.into_iter().for_each(|each| call.request.notes().warn(each)),

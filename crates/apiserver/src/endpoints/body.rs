@@ -2,6 +2,8 @@
 //!
 //! Texts are upstream's (`pkg/endpoints/handlers/{create,rest}.go`).
 
+mod order;
+
 use std::sync::Arc;
 
 use apimachinery::kinds::{Resource, find_kind};
@@ -115,7 +117,16 @@ pub(crate) fn read(
         let (kind, version) = (&expected.kind, expected.version());
         Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
     };
-    found.extend(expected.prune(&mut value).map_err(|error| refuse(&error))?);
+    let unknown = expected.prune(&mut value).map_err(|error| refuse(&error))?;
+    let has_duplicates = !found.is_empty();
+    if has_duplicates && content_type == negotiate::YAML && matches!(validation, FieldValidation::Strict) {
+        found = vec![yaml_errors(&found)];
+    }
+    found.extend(unknown);
+    // Upstream reads a built-in kind in one pass. It prunes a custom object after it has read it.
+    if has_duplicates && content_type == negotiate::JSON && !expected.type_name().is_empty() {
+        found = order::as_in_document(found, body);
+    }
     meta::of_mut(&mut value).set_type(&expected.api_version, &expected.kind);
     match validation {
         FieldValidation::Strict if !found.is_empty() => {
@@ -127,6 +138,11 @@ pub(crate) fn read(
         }
         FieldValidation::Strict | FieldValidation::Ignore => Ok(value),
     }
+}
+
+/// The duplicate members of a YAML document, as one error of Go's parser.
+pub(crate) fn yaml_errors(duplicates: &[String]) -> String {
+    format!("yaml: unmarshal errors:\n  {}", duplicates.join("\n  "))
 }
 
 /// Checks the fields of a patched copy of `known`. `again` creates the same object for an error text.
