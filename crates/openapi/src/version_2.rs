@@ -23,7 +23,7 @@ pub fn document(catalog: &Catalog, release: &str) -> Value {
     }
     let mut definitions = schemas.into_value();
     if let Some(definitions) = definitions.as_object_mut() {
-        definitions.values_mut().for_each(schema);
+        definitions.values_mut().for_each(definition);
     }
     json!({"swagger": "2.0", "info": info(release), "paths": paths, "definitions": definitions})
 }
@@ -86,6 +86,19 @@ fn parameter(parameter: &mut Value) {
     let Some(members) = parameter.as_object_mut() else { return };
     if let Some(Value::Object(schema)) = members.remove("schema") {
         members.extend(schema);
+    }
+}
+
+/// A kind that keeps unknown members is any object.
+fn definition(value: &mut Value) {
+    const OF_KINDS: [&str; 2] = ["x-kubernetes-group-version-kind", "x-kubernetes-selectable-fields"];
+    let is_open = value["x-kubernetes-preserve-unknown-fields"] == true;
+    match value.as_object_mut() {
+        Some(members) if is_open && members.contains_key(OF_KINDS[0]) => {
+            members.retain(|name, _| OF_KINDS.contains(&name.as_str()));
+            members.insert("type".to_owned(), json!("object"));
+        }
+        _ => schema(value),
     }
 }
 
@@ -175,6 +188,15 @@ mod tests {
         assert!(names.contains(&"dryRun") && names.contains(&"body"), "{names:?}");
         assert_eq!(patch["responses"]["200"]["schema"]["$ref"], "#/definitions/io.k8s.api.core.v1.Pod");
         assert!(patch["consumes"].as_array().unwrap().len() == 4);
+    }
+
+    #[test]
+    fn a_kind_that_keeps_unknown_members_is_any_object() {
+        let kind = json!([{"group": "example.com", "version": "v1", "kind": "Bag"}]);
+        let mut value = json!({"type": "object", "description": "a", "properties": {"b": {"type": "string"}},
+            "x-kubernetes-preserve-unknown-fields": true, "x-kubernetes-group-version-kind": kind});
+        definition(&mut value);
+        assert_eq!(value, json!({"type": "object", "x-kubernetes-group-version-kind": kind}));
     }
 
     #[test]
