@@ -3,6 +3,7 @@
 //! A command writes only to the paths in its arguments or to their documented defaults. Nothing here is part of the
 //! product.
 
+mod conformance;
 mod deep;
 mod dist;
 mod figures;
@@ -24,6 +25,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
+    /// Runs Kubernetes' end-to-end tests against `binnacle up`, with two real nodes in namespaces of this machine.
+    Conformance(conformance::Arguments),
     /// Runs the long suites: upgrades, etcd's own tests, faults, load, packages, planted bugs. Fails on any finding.
     Deep(deep::Arguments),
     /// Writes the descriptions of Kubernetes' types, for the OpenAPI documents.
@@ -49,6 +52,7 @@ fn cargo() -> OsString {
 
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().chore {
+        Chore::Conformance(arguments) => conformance::run(&arguments),
         Chore::Deep(arguments) => deep::run(&arguments),
         Chore::Descriptions(arguments) => schema::descriptions::run(&arguments),
         Chore::Dist(arguments) => dist::run(&arguments),

@@ -1,7 +1,8 @@
-//! Builds Kubernetes' own programs from their Go modules, for the comparisons in `tests/upstream`.
+//! Builds Kubernetes' own programs from their Go modules, for `tests/upstream` and `tests/conformance`.
 //!
-//! The programs count which of their statements have run, so that a comparison can say what it has not reached. They go
-//! into a cache outside `target`, because they take many minutes to build and do not change with this repository.
+//! The control plane counts which of its statements have run, so that a comparison can say what it has not reached. The
+//! programs go into a cache outside `target`, because they take many minutes to build and do not change with this
+//! repository.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,6 +15,12 @@ use clap::ValueEnum;
 pub(crate) struct Arguments {
     #[arg(default_values = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"])]
     programs: Vec<Program>,
+    #[command(flatten)]
+    cache: Cache,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Cache {
     /// The release of Kubernetes.
     #[arg(long, default_value = "1.36.3")]
     release: String,
@@ -23,22 +30,37 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Program {
+pub(crate) enum Program {
     Etcd,
     KubeApiserver,
     KubeControllerManager,
     KubeScheduler,
     Kubeadm,
-    Agnhost,
+    Kubectl,
+    Kubelet,
+    KubeProxy,
     /// The end-to-end tests.
     E2e,
+    /// Runs the end-to-end tests in several processes.
+    Ginkgo,
+    Agnhost,
+    Pause,
+    SampleApiserver,
+}
+
+/// Where the programs are, and the sources of Kubernetes.
+pub(crate) struct Built {
+    pub(crate) programs: PathBuf,
+    pub(crate) sources: PathBuf,
 }
 
 const ETCD_RELEASE: &str = "3.7.4";
 
-/// The packages that count their statements. A program writes its counts only if its `main` is one of them.
+/// A program writes its counts only if its `main` counts too.
+const COUNTED_MAINS: &str = "k8s.io/kubernetes/cmd/...";
+
+/// The packages that count their statements.
 const COUNTED: &[&str] = &[
-    "k8s.io/kubernetes/cmd/...",
     "k8s.io/kubernetes/pkg/api/...",
     "k8s.io/kubernetes/pkg/apis/...",
     "k8s.io/kubernetes/pkg/controller/...",
@@ -59,19 +81,26 @@ const COUNTED: &[&str] = &[
 
 #[expect(clippy::print_stdout, reason = "the folder is the output")]
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let cache = arguments.cache.clone().map_or_else(default_cache, Ok)?;
-    let folder = std::path::absolute(cache.join(&arguments.release))?;
-    let module = Module::write(&folder.join("module"), &arguments.release)?;
-    for &program in &arguments.programs {
-        let name = program.to_possible_value().context("a program without a name")?;
-        let path = folder.join(name.get_name());
-        if !path.exists() {
-            eprintln!("building {}", path.display());
-            module.build(program, &path)?;
-        }
-    }
-    println!("{}", folder.display());
+    println!("{}", arguments.cache.build(&arguments.programs)?.programs.display());
     Ok(())
+}
+
+impl Cache {
+    /// Builds those of the programs that are missing.
+    pub(crate) fn build(&self, programs: &[Program]) -> Result<Built> {
+        let cache = self.cache.clone().map_or_else(default_cache, Ok)?;
+        let folder = std::path::absolute(cache.join(&self.release))?;
+        let module = Module::write(&folder.join("module"), &self.release)?;
+        for &program in programs {
+            let name = program.to_possible_value().context("a program without a name")?;
+            let path = folder.join(name.get_name());
+            if !path.exists() {
+                eprintln!("building {}", path.display());
+                module.build(program, &path)?;
+            }
+        }
+        Ok(Built { programs: folder, sources: module.sources()? })
+    }
 }
 
 fn default_cache() -> Result<PathBuf> {
@@ -110,19 +139,41 @@ impl<'a> Module<'a> {
         command
     }
 
+    fn sources(&self) -> Result<PathBuf> {
+        let folder = output(self.go().args([
+            "list",
+            "-find",
+            "-f",
+            "{{.Module.Dir}}",
+            "k8s.io/kubernetes/cmd/kubelet",
+        ]))?;
+        Ok(folder.trim().into())
+    }
+
     fn build(&self, program: Program, path: &Path) -> Result<()> {
-        let (verb, package) = match program {
+        let package = match program {
             Program::Etcd => {
                 let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/etcd/build-etcd.sh");
                 return output(Command::new(script).arg(ETCD_RELEASE).arg(path)).map(drop);
             }
-            Program::KubeApiserver => (&["build"][..], "cmd/kube-apiserver"),
-            Program::KubeControllerManager => (&["build"][..], "cmd/kube-controller-manager"),
-            Program::KubeScheduler => (&["build"][..], "cmd/kube-scheduler"),
-            Program::Kubeadm => (&["build"][..], "cmd/kubeadm"),
-            Program::Agnhost => (&["build"][..], "test/images/agnhost"),
-            Program::E2e => (&["test", "-c", "-vet=off"][..], "test/e2e"),
+            Program::Pause => {
+                let source = self.sources()?.join("build/pause/linux/pause.c");
+                return output(Command::new("cc").args(["-Os", "-static", "-o"]).arg(path).arg(source))
+                    .map(drop);
+            }
+            Program::KubeApiserver => "k8s.io/kubernetes/cmd/kube-apiserver",
+            Program::KubeControllerManager => "k8s.io/kubernetes/cmd/kube-controller-manager",
+            Program::KubeScheduler => "k8s.io/kubernetes/cmd/kube-scheduler",
+            Program::Kubeadm => "k8s.io/kubernetes/cmd/kubeadm",
+            Program::Kubectl => "k8s.io/kubernetes/cmd/kubectl",
+            Program::Kubelet => "k8s.io/kubernetes/cmd/kubelet",
+            Program::KubeProxy => "k8s.io/kubernetes/cmd/kube-proxy",
+            Program::E2e => "k8s.io/kubernetes/test/e2e",
+            Program::Ginkgo => "github.com/onsi/ginkgo/v2/ginkgo",
+            Program::Agnhost => "k8s.io/kubernetes/test/images/agnhost",
+            Program::SampleApiserver => "k8s.io/sample-apiserver",
         };
+        let verb = if matches!(program, Program::E2e) { &["test", "-c", "-vet=off"][..] } else { &["build"] };
         let version = [
             ("gitVersion", format!("v{}", self.release)),
             ("gitMajor", "1".into()),
@@ -135,10 +186,19 @@ impl<'a> Module<'a> {
             .args(verb)
             .arg("-gcflags=all=-l -dwarf=false")
             .arg(format!("-ldflags=-s -w {}", version.join(" ")));
-        if package.starts_with("cmd/") {
-            command.arg(format!("-coverpkg={}", COUNTED.join(",")));
+        let counted = COUNTED.join(",");
+        match program {
+            Program::KubeApiserver | Program::KubeControllerManager | Program::KubeScheduler => {
+                command.arg(format!("-coverpkg={COUNTED_MAINS},{counted}"));
+            }
+            // Nobody reads their counts, but Go can use the packages that it has compiled for the control plane.
+            Program::E2e | Program::Kubelet | Program::KubeProxy | Program::SampleApiserver => {
+                command.arg(format!("-coverpkg={counted}"));
+            }
+            // Tests read the output of the others, which must not have Go's warning that the counts go nowhere.
+            _ => {}
         }
-        output(command.arg("-o").arg(path).arg(format!("k8s.io/kubernetes/{package}"))).map(drop)
+        output(command.arg("-o").arg(path).arg(package)).map(drop)
     }
 }
 
