@@ -11,7 +11,7 @@ pub(super) fn as_in_document(errors: Vec<String>, document: &[u8]) -> Vec<String
         Some(Sought { index, path, earlier: usize::from(what == "duplicate") })
     });
     let mut met = Vec::new();
-    // The walk fails only at a duplicate that is an object once and a scalar once. The errors after it stay as they are.
+    // The walk fails only at a duplicate that is once an object and once a scalar. Later errors keep their order.
     drop(
         Walk { sought: sought.collect(), met: &mut met }
             .deserialize(&mut serde_json::Deserializer::from_slice(document)),
