@@ -9,7 +9,7 @@ use std::fmt::{self, Write as _};
 use std::path::Path;
 use std::{env, fs};
 
-const TABLES: [&str; 2] = ["schema/kubernetes-1.36.tbl", "schema/extra.tbl"];
+const TABLES: [&str; 3] = ["schema/kubernetes-1.36.tbl", "schema/extra.tbl", "schema/kubernetes-1.37.tbl"];
 const OBJECT_META: &str = "meta.v1.ObjectMeta";
 
 /// Package, a type, and a type whose fields the first one has too, so that both can share rules. Go embeds a struct in
@@ -84,12 +84,16 @@ fn parse(table: &str) -> Result<Packages<'_>, Box<dyn Error>> {
             ["", name, kind, _, ref marks @ ..] => {
                 Some(Field { name, kind, pointer: marks.contains(&"*"), keep_empty: marks.contains(&"+") })
             }
+            // A release has removed the field.
+            ["", _] => continue,
             _ => {
                 current = words[0].rsplit_once('.').ok_or_else(|| format!("invalid line: {line}"))?;
                 None
             }
         };
-        packages.entry(current.0).or_default().entry(current.1).or_default().extend(field);
+        let fields = packages.entry(current.0).or_default().entry(current.1).or_default();
+        let field = field.filter(|field| fields.iter().all(|known| known.name != field.name));
+        fields.extend(field);
     }
     Ok(packages)
 }

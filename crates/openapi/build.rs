@@ -9,8 +9,13 @@ use std::{env, fs};
 use flate2::{Compression, write::GzEncoder};
 
 const DESCRIPTIONS: &str = "descriptions.txt";
-const SOURCES: &[&str] =
-    &[DESCRIPTIONS, "src", "../apimachinery/schema", "../apimachinery/src/kinds/rows.rs"];
+const SOURCES: &[&str] = &[
+    DESCRIPTIONS,
+    "src",
+    "../apimachinery/schema",
+    "../apimachinery/src/kinds/rows.rs",
+    "../apimachinery/src/kinds/rows",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());

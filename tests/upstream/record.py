@@ -20,6 +20,7 @@ def main() -> None:
     requests.add_argument("--share", type=float, default=1.0, help="send only this part of the generated requests")
     requests.add_argument("--only", default="", help="a regular expression for seeds and scripts; needs --out")
     requests.add_argument("--all", action="store_true", help="also keep requests whose outcome is not new")
+    requests.add_argument("--release", default="", help="ask another release, such as 1.37.3; needs --out")
     refusals = commands.add_parser("refusals", help="list the refusals that the last recordings have not reached")
     refusals.add_argument("only", nargs="?", default="", help="a regular expression for FILE:FUNCTION")
     options = parser.parse_args()
@@ -28,9 +29,11 @@ def main() -> None:
         return
     if options.only and not options.out:
         parser.error("--only would replace a recording by a part of it; name a folder with --out")
+    if options.release and not options.out:
+        parser.error("--release would replace the recordings of the default release; name a folder with --out")
     out = options.out or HERE / "recordings"
     for module in options.modules or modules():
-        record(module, Options(out, options.seed, options.share, options.only, options.all))
+        record(module, Options(out, options.seed, options.share, options.only, options.all, options.release))
 
 
 if __name__ == "__main__":

@@ -31,6 +31,9 @@ pub(crate) struct Arguments {
     /// Version that the table describes, such as 1.36
     #[arg(long)]
     version: String,
+    /// The table of the release before. Then only what differs from it is written
+    #[arg(long)]
+    after: Option<PathBuf>,
     /// Where to write the table
     #[arg(long)]
     out: PathBuf,
@@ -70,11 +73,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let presence = read_presence(&std::fs::read_to_string(&arguments.presence).context("presence")?)?;
 
     let mut types = BTreeMap::new();
-    for (full_name, definition) in definitions {
+    for (full_name, definition) in used(definitions) {
         let name = short_name(full_name);
         // The Go program covers all types used by stable objects. Other types are not served.
         let reached = definition["properties"].is_null() || presence.knows(&name);
-        if is_stable(&name) && scalar(&name).is_none() && reached {
+        if scalar(&name).is_none() && reached {
             types.insert(name.clone(), type_lines(&name, definition, &messages, &presence)?);
         }
     }
@@ -86,8 +89,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
     check_references(&types)?;
 
+    let mut subject = "Built-in types of";
+    if let Some(path) = &arguments.after {
+        let before = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        types = changes(&before, types);
+        subject = "Changes of the built-in types in";
+    }
     let mut text = format!(
-        "# Built-in types of Kubernetes {}. Written by `cargo run -p xtask -- schema`, not by hand.\n# Format: docs/formats.md, \"Table of kinds\".\n",
+        "# {subject} Kubernetes {}. Written by `cargo run -p xtask -- schema`, not by hand.\n# Format: docs/formats.md, \"Table of kinds\".\n",
         arguments.version
     );
     for lines in types.values() {
@@ -96,6 +105,49 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     std::fs::write(&arguments.out, &text).with_context(|| arguments.out.display().to_string())?;
     eprintln!("{} types, {} bytes", types.len(), text.len());
     Ok(())
+}
+
+/// The definitions of stable versions, and those that they refer to.
+fn used(definitions: &serde_json::Map<String, Value>) -> BTreeMap<&String, &Value> {
+    let mut waiting: Vec<_> = definitions.iter().filter(|(name, _)| is_stable(&short_name(name))).collect();
+    let mut found = BTreeMap::new();
+    while let Some((name, definition)) = waiting.pop() {
+        if found.insert(name, definition).is_some() {
+            continue;
+        }
+        let properties = definition["properties"].as_object().into_iter().flat_map(|all| all.values());
+        let references = properties
+            .flat_map(|each| [each, &each["items"], &each["additionalProperties"]])
+            .filter_map(|each| each["$ref"].as_str()?.rsplit('/').next());
+        waiting.extend(references.filter_map(|name| definitions.get_key_value(name)));
+    }
+    found
+}
+
+/// The new types, and of the others the lines that differ from those in the table `before`.
+fn changes(before: &str, types: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    fn first_word(line: &str) -> &str {
+        line.split_whitespace().next().unwrap_or_default()
+    }
+    let (mut known, mut current) = (BTreeMap::<&str, Vec<&str>>::new(), "");
+    for line in before.lines().filter(|line| !line.starts_with('#')) {
+        if !line.starts_with(' ') {
+            current = first_word(line);
+        }
+        known.entry(current).or_default().push(line);
+    }
+    let of_type = |(name, text): (String, String)| {
+        let Some(old) = known.get(name.as_str()) else { return Some((name, text)) };
+        let new: Vec<&str> = text.lines().collect();
+        let mut lines = format!("{}\n", new[0]);
+        lines.extend(new[1..].iter().filter(|line| !old.contains(line)).map(|line| format!("{line}\n")));
+        let is_gone = |field: &&str| !new.iter().any(|line| first_word(line) == *field);
+        lines.extend(
+            old[1..].iter().map(|line| first_word(line)).filter(is_gone).map(|field| format!(" {field}\n")),
+        );
+        (new != *old).then_some((name, lines))
+    };
+    types.into_iter().filter_map(of_type).collect()
 }
 
 fn read_presence(text: &str) -> Result<PresenceFacts> {

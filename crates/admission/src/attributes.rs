@@ -30,6 +30,26 @@ impl Environment {
     pub async fn authorize(&self, attributes: &authz::Attributes<'_>) -> Decision {
         self.authorizer.decide_settled(&self.cacher, attributes).await
     }
+
+    /// The signer's name is a resource of `signers`; `example.com/*` stands for all signers of a domain.
+    pub async fn allows_signer(&self, caller: &User, verb: &str, signer: &str) -> bool {
+        let domain = signer.split('/').next().unwrap_or_default();
+        for name in [signer, &format!("{domain}/*")] {
+            let asked = authz::Attributes {
+                verb,
+                name,
+                is_resource: true,
+                api_group: "certificates.k8s.io",
+                api_version: "*",
+                resource: "signers",
+                ..authz::Attributes::of_user(caller)
+            };
+            if self.authorize(&asked).await.allows() {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +81,11 @@ pub struct Attributes<'a> {
 }
 
 impl<'a> Attributes<'a> {
+    /// Whether the server emulates Kubernetes 1.`minor` or a later release.
+    pub(crate) fn is_since(&self, minor: u32) -> bool {
+        self.environment.config.feature_gates.releases().emulated.0 >= minor
+    }
+
     pub(crate) fn cacher(&self) -> &'a Cacher {
         &self.environment.cacher
     }
@@ -150,4 +175,18 @@ impl<'a> Attributes<'a> {
             audit.annotate(key, value());
         }
     }
+}
+
+/// Whether an update changes at most the owners and the finalizers.
+pub fn changes_only_garbage_collection(object: &Value, old: &Value) -> bool {
+    let rest = |object: &Value| {
+        let mut rest = object.clone();
+        let mut meta = apimachinery::meta::of_mut(&mut rest);
+        meta.set_type("", "");
+        for field in ["ownerReferences", "finalizers", "selfLink", "managedFields", "resourceVersion"] {
+            meta.remove(field);
+        }
+        rest
+    };
+    apimachinery::json::is_same(&rest(object), &rest(old))
 }

@@ -141,6 +141,9 @@ impl Admission {
                 Plugin::RuntimeClass => runtime_class::check(attributes, value).await?,
                 Plugin::CertificateApproval => certificates::check_approval(attributes).await?,
                 Plugin::CertificateSigning => certificates::check_signing(attributes, value).await?,
+                Plugin::ClusterTrustBundleAttest => {
+                    certificates::check_attestation(attributes, value).await?
+                }
                 Plugin::CertificateSubjectRestriction => certificates::check_subject(attributes, value)?,
                 Plugin::DenyServiceExternalIps => external_ips::check(attributes, value)?,
                 Plugin::NodeDeclaredFeatureValidator => {

@@ -11,7 +11,7 @@ pub mod policies;
 mod unreadable;
 mod webhooks;
 
-pub use attributes::{Attributes, Environment, Operation};
+pub use attributes::{Attributes, Environment, Operation, changes_only_garbage_collection};
 pub use chain::Admission;
 pub use plugins::SelectionError;
 pub use plugins::resource_quota::Charge;

@@ -237,9 +237,13 @@ pub(crate) fn apply_to(attributes: &Attributes<'_>) -> bool {
     let resource = attributes.resource;
     let is_exempt = match &*resource.group {
         GROUP => !matches!(attributes.resource_id(), MUTATING_WEBHOOKS | VALIDATING_WEBHOOKS),
-        group => matches!(group, "authentication.k8s.io" | "authorization.k8s.io"),
+        _ => is_review(attributes),
     };
     !is_exempt && is_from_client(attributes)
+}
+
+pub(crate) fn is_review(attributes: &Attributes<'_>) -> bool {
+    matches!(&*attributes.resource.group, "authentication.k8s.io" | "authorization.k8s.io")
 }
 
 /// False for the server's own writes, and for the deletion that follows an admitted eviction.

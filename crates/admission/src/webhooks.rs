@@ -164,9 +164,12 @@ impl Registered {
     }
 }
 
-/// Whether webhooks apply to a request. They never see the objects that configure admission.
+/// Whether webhooks apply to a request. They never see the objects that configure admission, and from 1.37 on
+/// no reviews.
 pub(crate) fn apply_to(attributes: &Attributes<'_>) -> bool {
-    attributes.resource.group != GROUP && policies::is_from_client(attributes)
+    let is_exempt =
+        attributes.resource.group == GROUP || (attributes.is_since(37) && policies::is_review(attributes));
+    !is_exempt && policies::is_from_client(attributes)
 }
 
 /// A `clientConfig` whose path is normalized like in upstream's client: single slashes, none at the end.

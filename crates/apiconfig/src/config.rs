@@ -10,9 +10,11 @@ mod serving;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::cidr::{ServiceRanges, ServiceRangesError};
+use apimachinery::kinds::Catalog;
 use apimachinery::version::Release;
 pub use audit::{AuditConfig, AuditRotation, AuditWebhookConfig};
 pub use overrides::StoreOverride;
@@ -341,6 +343,11 @@ impl Config {
             feature_gates: FeatureGates::of(Releases::emulating(release), &BTreeMap::new(), &mut Vec::new()),
             ..Config::default()
         }
+    }
+
+    /// The built-in kinds of the emulated release, also those that `runtime_config` switches off.
+    pub fn builtin_kinds(&self) -> &'static Arc<Catalog> {
+        Catalog::of(self.feature_gates.releases().emulated)
     }
 
     /// The address given to clients.

@@ -23,7 +23,7 @@ pub struct FeatureGates {
 #[derive(Debug, Clone, Copy)]
 pub struct Gate {
     pub name: &'static str,
-    /// `Alpha`, `Beta`, `GA` or `Deprecated`; `None` if the gate is newer than the release.
+    /// `Alpha`, `Beta`, `GA` or `Deprecated`; `None` if the release does not have the gate.
     pub stage: Option<&'static str>,
     pub upstream_default: bool,
     /// Kubernetes allows no other value.
@@ -83,7 +83,7 @@ impl FeatureGates {
             let stage = gate.stage.filter(|_| !gate.is_locked);
             let value = stage.and_then(|stage| named.or_else(|| given.get(&format!("All{stage}")))).copied();
             match (gate.support, value) {
-                (Support::Fields, Some(true)) => {
+                (Support::Fields, Some(true)) if !default => {
                     warn(
                         gate.name,
                         true,
@@ -99,7 +99,7 @@ impl FeatureGates {
                 off.push(gate.name);
             }
         }
-        FeatureGates { gates: Gates::without(off), releases }
+        FeatureGates { gates: Gates::without(off).in_release(releases.emulated), releases }
     }
 
     /// For the gates that can be switched; a test compares the names in the code with the table.
@@ -136,8 +136,9 @@ fn parse(line: &'static str, release: Release) -> Option<Gate> {
     for change in words {
         let mut parts = change.split(':');
         if parts.next()?.parse::<Release>().ok()? <= release {
-            stage = Some(parts.next()?);
-            upstream_default = parts.next()?.parse().ok()?;
+            stage = parts.next();
+            let Some(default) = parts.next() else { continue };
+            upstream_default = default.parse().ok()?;
             is_locked = parts.next() == Some("locked");
         }
     }
@@ -211,9 +212,6 @@ mod tests {
 
     #[test]
     fn every_line_of_the_table_is_a_gate() {
-        assert_eq!(
-            all(Release::DEFAULT).filter(|gate| gate.stage.is_some()).count(),
-            TABLE.lines().filter(|line| !line.starts_with('#')).count()
-        );
+        assert_eq!(all(Release::NEWEST).count(), TABLE.lines().filter(|line| !line.starts_with('#')).count());
     }
 }

@@ -16,6 +16,11 @@ impl Releases {
     pub const fn emulating(emulated: Release) -> Releases {
         Releases { emulated, min_compatible: emulated.previous() }
     }
+
+    /// The release of the kube-apiserver that the server answers like. It emulates the older ones.
+    pub fn binary(self) -> Release {
+        self.emulated.max(Release::DEFAULT)
+    }
 }
 
 impl Default for Releases {

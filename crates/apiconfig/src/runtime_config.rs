@@ -19,7 +19,7 @@ const ABSENT_GROUPS: &[&str] = &[
     "storagemigration.k8s.io",
 ];
 
-/// The resources that are newer than the oldest release that can be emulated: the release, group and version, plural.
+/// The resources of the default release that the oldest one lacks: the release, group and version, plural.
 /// Source: `APILifecycleIntroduced` of upstream's types.
 const INTRODUCED: &[(Release, &str, &str)] = &[
     (Release(36), "admissionregistration.k8s.io/v1", "mutatingadmissionpolicies"),
@@ -45,6 +45,15 @@ pub struct RuntimeConfig {
 impl RuntimeConfig {
     /// `given` has the keys of the flag. `warnings` gets a line for each setting that is not honoured.
     pub fn new(given: &BTreeMap<String, bool>, warnings: &mut Vec<String>) -> Result<RuntimeConfig, String> {
+        RuntimeConfig::of(Catalog::builtin(), given, warnings)
+    }
+
+    /// The same for a server with these built-in kinds.
+    pub fn of(
+        catalog: &Catalog,
+        given: &BTreeMap<String, bool>,
+        warnings: &mut Vec<String>,
+    ) -> Result<RuntimeConfig, String> {
         if given.len() == 1 && given.get("api/all") == Some(&false) {
             return Err("invalid runtime-config with only api/all=false".to_owned());
         }
@@ -59,9 +68,9 @@ impl RuntimeConfig {
             let why = match steps[..] {
                 _ if STAGES.contains(&key.as_str()) => (*is_on && key != "api/ga")
                     .then_some("alpha and beta versions of Kubernetes' APIs are not served"),
-                [group, version] => why_ineffective(group, version, None, *is_on),
+                [group, version] => why_ineffective(catalog, group, version, None, *is_on),
                 [group, version, plural] if plural == plural.to_lowercase() => {
-                    why_ineffective(group, version, Some(plural), *is_on)
+                    why_ineffective(catalog, group, version, Some(plural), *is_on)
                 }
                 _ => return Err(format!("runtime-config invalid key {key}")),
             };
@@ -125,8 +134,13 @@ impl RuntimeConfig {
 }
 
 /// Why a setting for a version or a resource changes nothing, if the operator would expect it to.
-fn why_ineffective(group: &str, version: &str, plural: Option<&str>, is_on: bool) -> Option<&'static str> {
-    let catalog = Catalog::builtin();
+fn why_ineffective(
+    catalog: &Catalog,
+    group: &str,
+    version: &str,
+    plural: Option<&str>,
+    is_on: bool,
+) -> Option<&'static str> {
     if catalog.group(group).is_none() && !ABSENT_GROUPS.contains(&group) {
         return Some("Kubernetes has no such built-in group, so it changes nothing");
     }

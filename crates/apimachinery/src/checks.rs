@@ -6,6 +6,7 @@ pub(crate) mod ip;
 pub(crate) mod labels;
 pub(crate) mod metadata;
 pub(crate) mod percent;
+pub(crate) mod signer;
 pub(crate) mod webhook;
 
 use crate::views::{At, Cursor, TextsAt};

@@ -48,8 +48,13 @@ impl Defaulters {
         Defaulters(by_type)
     }
 
+    /// The same, with other defaults for some types.
+    pub(crate) fn replacing(&self, others: Defaulters) -> Defaulters {
+        Defaulters(self.0.clone().into_iter().chain(others.0).collect())
+    }
+
     pub(crate) fn apply(&self, type_name: &str, value: &mut Value) {
-        let Some(type_) = Schema::builtin().type_(type_name).filter(|_| value.is_object()) else { return };
+        let Some(type_) = Schema::union().type_(type_name).filter(|_| value.is_object()) else { return };
         if let Some(apply) = self.0.get(type_name) {
             apply(value);
         }

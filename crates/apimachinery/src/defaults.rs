@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::groups::core::pod;
 use crate::kinds::Resource;
-use crate::schema::{Kind, Schema};
+use crate::schema::Kind;
+use crate::version::Release;
 use crate::views::View;
 use crate::{Value, groups, json, structural};
 
@@ -15,13 +16,13 @@ use crate::{Value, groups, json, structural};
 pub fn apply(resource: &Resource, value: &mut Value) {
     match &resource.custom {
         Some(custom) => structural::object::complete(custom.schema(), value),
-        None => apply_type(resource.type_name, value),
+        None => groups::defaulters(resource.release).apply(resource.type_name, value),
     }
 }
 
 /// The same for the status alone.
 pub fn apply_to_status(resource: &Resource, value: &mut Value) {
-    let field = Schema::builtin().type_(resource.type_name).and_then(|type_| type_.field("status"));
+    let field = resource.schema().type_(resource.type_name).and_then(|type_| type_.field("status"));
     if let (Some(Kind::Ref(type_name)), Some(status)) =
         (field.map(|field| &field.kind), value.get_mut("status"))
     {
@@ -31,13 +32,13 @@ pub fn apply_to_status(resource: &Resource, value: &mut Value) {
 
 /// The same for any type, such as the body of a subresource.
 pub fn apply_type(type_name: &str, value: &mut Value) {
-    groups::defaulters().apply(type_name, value);
+    groups::defaulters(Release::DEFAULT).apply(type_name, value);
 }
 
 /// The status of an object that was just created: the zeros that Go writes, and what upstream's strategies put there
 /// whatever the client sent.
 pub fn fresh_status(resource: &Resource, object: &Value) -> Value {
-    let schema = Schema::builtin();
+    let schema = resource.schema();
     let field = schema.type_(resource.type_name).and_then(|type_| type_.field("status"));
     let zero = field.and_then(|field| json::zero(schema, &field.kind));
     let mut status = zero.filter(Value::is_object).unwrap_or_else(|| json!({}));

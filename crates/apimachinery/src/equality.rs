@@ -45,7 +45,7 @@ pub(crate) fn differences<'a>(
     b: &'a Value,
     quantities: Quantities,
 ) -> impl Iterator<Item = &'a str> {
-    let type_ = Schema::builtin().type_(type_name);
+    let type_ = Schema::union().type_(type_name);
     keys(a).chain(keys(b).filter(|name| a.get(name).is_none())).filter(move |name| {
         let (a, b) = (&a[name], &b[name]);
         match type_.and_then(|type_| type_.field(name)) {

@@ -26,11 +26,13 @@ pub(crate) mod rbac;
 pub(crate) mod resource;
 pub(crate) mod scheduling;
 pub(crate) mod storage;
+pub(crate) mod storagemigration;
 
 use std::sync::LazyLock;
 
 use crate::defaulter::Defaulter;
 use crate::defaulter::Defaulters;
+use crate::version::Release;
 
 const DEFAULTS: &[&[&[Defaulter]]] = &[
     admissionregistration::DEFAULTS,
@@ -40,6 +42,7 @@ const DEFAULTS: &[&[&[Defaulter]]] = &[
     authentication::DEFAULTS,
     autoscaling::DEFAULTS,
     batch::DEFAULTS,
+    certificates::DEFAULTS,
     core::DEFAULTS,
     discovery::DEFAULTS,
     flowcontrol::DEFAULTS,
@@ -51,8 +54,14 @@ const DEFAULTS: &[&[&[Defaulter]]] = &[
     storage::DEFAULTS,
 ];
 
-pub(crate) fn defaulters() -> &'static Defaulters {
+/// They replace the defaults of their types.
+const DEFAULTS_SINCE_37: &[&[Defaulter]] =
+    &[apps::STATEFUL_SET_DEFAULTS_SINCE_37, core::pod::DEFAULTS_SINCE_37, storage::DEFAULTS_SINCE_37];
+
+pub(crate) fn defaulters(release: Release) -> &'static Defaulters {
     static ALL: LazyLock<Defaulters> =
         LazyLock::new(|| Defaulters::new(DEFAULTS.iter().copied().flatten().copied().flatten()));
-    &ALL
+    static SINCE_37: LazyLock<Defaulters> =
+        LazyLock::new(|| ALL.replacing(Defaulters::new(DEFAULTS_SINCE_37.iter().copied().flatten())));
+    if release >= Release(37) { &SINCE_37 } else { &ALL }
 }

@@ -2,7 +2,8 @@
 //!
 //! Built-in kinds are rows (kinds/rows.rs), in every catalog from the start; definitions add others at run time
 //! (kinds/catalog.rs). A request works with the catalog that it began with. The functions `find`, `find_kind` and
-//! `resources` know the built-in kinds only: they are for code that needs a particular one.
+//! `resources` know the built-in kinds of the default release only:
+//! they are for code that needs a particular one.
 //! Every row's type exists in the schema, and no two rows share a path; tests walk all rows.
 //! Not here: fields (schema.rs), the rules and columns of each kind (groups/).
 
@@ -17,9 +18,10 @@ use std::sync::Arc;
 
 use crate::schema::Schema;
 use crate::status::{GroupKind, GroupResource};
-use crate::strategy::erased::{AnyStrategy, AnySubresource, Strategies};
+use crate::strategy::erased::{AnyStrategy, AnySubresource, Strategies, Table};
 use crate::strategy::{Options, Part};
 use crate::structural::object::ReadError;
+use crate::version::Release;
 use crate::{Value, json, structural};
 
 pub use catalog::Catalog;
@@ -50,6 +52,8 @@ pub struct Resource {
     /// The resource in whose form objects are stored, if it is another one
     stored: Option<Arc<Resource>>,
     strategies: Strategies,
+    /// That of the catalog, for a built-in kind
+    pub(crate) release: Release,
     pub verbs: Verbs,
     pub subresources: Subresources,
     pub strategy: Strategy,
@@ -148,8 +152,17 @@ impl Resource {
         self.rules().options()
     }
 
+    /// The built-in types, as the clients of this resource know them.
+    pub fn schema(&self) -> &'static Schema {
+        Schema::of(self.release)
+    }
+
     pub(crate) fn rules(&self) -> &dyn AnyStrategy {
         &*self.strategies.main
+    }
+
+    pub(crate) fn table(&self) -> Option<Table> {
+        self.strategies.table
     }
 
     pub(crate) fn subresource(&self, part: Part) -> Option<&dyn AnySubresource> {
@@ -204,7 +217,7 @@ impl Resource {
     pub fn read(&self, value: &mut Value) -> Result<Vec<String>, ReadError> {
         match &self.custom {
             Some(custom) => structural::object::read(custom.schema(), value),
-            None => Ok(json::prune(Schema::builtin(), self.type_name, value)?),
+            None => Ok(json::prune(self.schema(), self.type_name, value)?),
         }
     }
 
@@ -212,7 +225,7 @@ impl Resource {
     pub fn read_changed(&self, value: &mut Value, known: &Value) -> Result<Vec<String>, ReadError> {
         match &self.custom {
             Some(custom) => structural::object::read(custom.schema(), value),
-            None => Ok(json::prune_changed(Schema::builtin(), self.type_name, value, known)?),
+            None => Ok(json::prune_changed(self.schema(), self.type_name, value, known)?),
         }
     }
 

@@ -45,7 +45,7 @@ pub fn type_name(api_version: &str, kind: &str) -> Option<&'static str> {
         "WatchEvent",
     ];
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let schema = crate::schema::Schema::builtin();
+    let schema = crate::schema::Schema::union();
     if EVERYWHERE.contains(&kind) || group == "meta.k8s.io" {
         return schema.name(&format!("meta.v1.{kind}"));
     }
@@ -55,7 +55,7 @@ pub fn type_name(api_version: &str, kind: &str) -> Option<&'static str> {
         _ => group.split('.').next().unwrap_or_default(),
     };
     // The name of a custom group may begin like that of a built-in one, so accept only published groups.
-    let published = crate::kinds::Catalog::builtin()
+    let published = crate::kinds::Catalog::newest()
         .group(group)
         .is_some_and(|group| group.versions.iter().any(|served| served == version));
     if !published {

@@ -25,6 +25,7 @@ pub fn prepare_create(resource: &Resource, new: &mut Value, context: &Context<'_
         meta::of_mut(new).set_generation(1);
     }
     resource.rules().prepare_create(new, context);
+    resource.rules().complete(resource.release, Part::Main, new, None);
 }
 
 /// Restores the fields that a request for this part may not change, and updates the generation.
@@ -50,6 +51,7 @@ pub fn prepare_update(resource: &Resource, part: Part, new: &mut Value, old: &Va
         Some(subresource) => subresource.prepare(new, old, context),
         None => resource.rules().prepare_update(new, old, context),
     }
+    resource.rules().complete(resource.release, part, new, Some(old));
     let may_change_spec = matches!(part, Part::Main | Part::EphemeralContainers | Part::Resize);
     let is_new = may_change_spec && resource.strategy.generation && is_new_generation(resource, new, old);
     // The strategy may have counted a change itself.

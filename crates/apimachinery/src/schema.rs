@@ -10,16 +10,22 @@ mod table;
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-/// All types known to this build.
+use crate::version::Release;
+
+const TABLES: [&str; 2] =
+    [include_str!("../schema/kubernetes-1.36.tbl"), include_str!("../schema/extra.tbl")];
+const CHANGES: &str = include_str!("../schema/kubernetes-1.37.tbl");
+
+/// The types of one release, or of all.
 pub struct Schema {
     types: HashMap<&'static str, Slot>,
+    /// Later tables only add fields, and to a known type only optional ones
+    is_union: bool,
 }
 
 struct Slot {
-    /// Lines of the type, the first with its name
-    lines: &'static str,
-    /// The same for fields that `extra.tbl` adds to a generated type; otherwise empty
-    added: &'static str,
+    /// From each table that names the type: its lines, the first with its name
+    texts: Vec<&'static str>,
     parsed: OnceLock<Option<Type>>,
 }
 
@@ -123,24 +129,45 @@ pub(crate) enum Part {
 }
 
 impl Schema {
-    /// The types of the served Kubernetes version and of our own group.
+    /// The types of the default release of Kubernetes and of our own group.
     pub fn builtin() -> &'static Schema {
         static SCHEMA: OnceLock<Schema> = OnceLock::new();
-        SCHEMA.get_or_init(|| {
-            let texts = [include_str!("../schema/kubernetes-1.36.tbl"), include_str!("../schema/extra.tbl")];
-            let mut types = HashMap::new();
-            for (name, lines) in texts.into_iter().flat_map(table::split) {
-                let first = Slot { lines, added: "", parsed: OnceLock::new() };
-                types.entry(name).and_modify(|slot: &mut Slot| slot.added = lines).or_insert(first);
-            }
-            Schema { types }
-        })
+        SCHEMA.get_or_init(|| Schema::new("", false))
+    }
+
+    /// The types that clients of a server know if it emulates `release`.
+    pub fn of(release: Release) -> &'static Schema {
+        static NEWEST: OnceLock<Schema> = OnceLock::new();
+        match release > Release::DEFAULT {
+            true => NEWEST.get_or_init(|| Schema::new(CHANGES, false)),
+            false => Schema::builtin(),
+        }
+    }
+
+    /// Every type and field of any release, for objects that have been read already. It adds nothing to an object.
+    pub fn union() -> &'static Schema {
+        static UNION: OnceLock<Schema> = OnceLock::new();
+        UNION.get_or_init(|| Schema::new(CHANGES, true))
+    }
+
+    /// The default release, unless only a later one has the type.
+    pub fn with_type(name: &str) -> &'static Schema {
+        if Schema::builtin().name(name).is_some() { Schema::builtin() } else { Schema::of(Release::NEWEST) }
+    }
+
+    fn new(changes: &'static str, is_union: bool) -> Schema {
+        let mut types = HashMap::new();
+        for (name, lines) in TABLES.into_iter().chain([changes]).flat_map(table::split) {
+            let empty = || Slot { texts: Vec::new(), parsed: OnceLock::new() };
+            types.entry(name).or_insert_with(empty).texts.push(lines);
+        }
+        Schema { types, is_union }
     }
 
     /// Looks a type up by its short name, such as `core.v1.Pod`.
     pub fn type_(&self, name: &str) -> Option<&Type> {
         let slot = self.types.get(name)?;
-        slot.parsed.get_or_init(|| table::parse(slot.lines, slot.added, |name| self.name(name))).as_ref()
+        slot.parsed.get_or_init(|| table::parse(&slot.texts, self.is_union, |name| self.name(name))).as_ref()
     }
 
     /// Names of all types, in no order.

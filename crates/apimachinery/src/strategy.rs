@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use crate::amounts::Amounts;
 use crate::gates::Gates;
 use crate::printer::{AGE, Column, NAME, Now};
+use crate::version::Release;
 use crate::views::corev1::ScopedResourceSelectorRequirement;
 use crate::views::resourcev1::DeviceSelector;
 use crate::views::{At, ListAt, View, Writable};
@@ -41,6 +42,9 @@ pub(crate) trait Strategy<'a> {
     fn validate(new: At<'a, Self::Object>, old: Option<Self::Object>);
 
     fn prepare_update(_new: Mut<'a, Self::Object>, _old: Self::Object, _context: &Context<'_>) {}
+
+    /// What depends on the release, after the other preparations of any write. `old` is `None` for a new object.
+    fn complete(_release: Release, _part: Part, _new: Mut<'a, Self::Object>, _old: Option<Self::Object>) {}
 
     /// What may not change.
     fn validate_update(new: At<'a, Self::Object>, old: Self::Object);

@@ -12,7 +12,7 @@ pub mod defaulting;
 pub mod definition;
 mod embedded;
 mod field_path;
-mod formats;
+pub(crate) mod formats;
 mod lists;
 pub mod object;
 mod parse;

@@ -22,7 +22,7 @@ pub enum IncludeObject {
 
 /// The columns of a kind, wide ones included.
 pub fn columns(resource: &Resource) -> Cow<'_, [Column<'_>]> {
-    resource.rules().columns()
+    resource.table().map_or_else(|| resource.rules().columns(), |(columns, _)| columns.into())
 }
 
 /// Says that the row's object has ended, if it has.
@@ -32,6 +32,9 @@ pub fn row_condition(resource: &Resource, object: &Value) -> Option<Value> {
 
 /// One cell per column. `now_s` is the current time, for ages.
 pub fn cells(resource: &Resource, object: &Value, now_s: i64) -> Vec<Value> {
+    if let Some((_, cells)) = resource.table() {
+        return cells(object);
+    }
     match resource.options().conversion {
         Some(_) => resource.rules().cells(&kinds::to_storage(resource, object.clone()), Now(now_s)),
         None => resource.rules().cells(object, Now(now_s)),

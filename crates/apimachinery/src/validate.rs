@@ -2,7 +2,7 @@
 //!
 //! Input is an object in its stored form after `json::prune` and `defaults::apply`; anything else may get wrong errors,
 //! but never a panic. Updates are ratcheted: errors of the stored object do not block them.
-//! A function without gates has the rules of the newest release. Not here: rules that need other objects
+//! A function without gates has the rules of the default release. Not here: rules that need other objects
 //! (admission, registry), CEL (crates/cel).
 
 use std::collections::HashSet;
@@ -43,7 +43,7 @@ pub fn update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> 
 }
 
 fn update_whole(gates: &Gates, resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
-    let (rules, mut errors) = (resource.rules(), metadata_update(resource, new, old));
+    let (rules, mut errors) = (resource.rules(), metadata_update(gates, resource, new, old));
     let Options { name_format, prefix_check, .. } = *resource.options();
     if prefix_check == PrefixCheck::Always && meta::of(new).generate_name() != meta::of(old).generate_name() {
         errors.extend(collect_errors(new, |at| metadata::prefix(metadata_of(at), name_format)));
@@ -72,13 +72,13 @@ pub fn update_part_with(
         return if part == Part::Main {
             update_whole(gates, resource, new, old)
         } else {
-            metadata_update(resource, new, old)
+            metadata_update(gates, resource, new, old)
         };
     };
     if let Some(why) = subresource.refusal(old) {
         return collect_errors(new, |at| at.child(WHOLE_OBJECT).forbidden(why));
     }
-    let mut errors = metadata_update(resource, new, old);
+    let mut errors = metadata_update(gates, resource, new, old);
     // A subresource that changes the spec has all rules of its kind, and its own rules about what may change.
     if matches!(part, Part::EphemeralContainers | Part::Resize) {
         errors.extend(ratcheted(gates, resource, new, old, &|at| resource.rules().validate(at, Some(old))));
@@ -224,9 +224,9 @@ fn has_same_content(new: &Value, old: &Value) -> bool {
 
 /// Upstream validates the metadata of an update twice, in the generic registry and in that of the kind, and lists each
 /// error twice.
-fn metadata_update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+fn metadata_update(gates: &Gates, resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
     let old = PartialObjectMetadata::of(old).metadata();
-    let mut errors = collect_errors(new, |at| metadata::update(metadata_of(at), old));
+    let mut errors = collect_errors_with(gates, new, |at| metadata::update(metadata_of(at), old));
     errors.extend(errors.clone());
     errors.extend(collect_errors(new, |at| finalizers(resource, at)));
     errors

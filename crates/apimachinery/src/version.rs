@@ -1,4 +1,4 @@
-//! The version of Kubernetes whose API the table of kinds describes, and the older releases that a server can emulate.
+//! The version of Kubernetes whose API is served by default, and the other releases that a server can emulate.
 //!
 //! Not here: the release of this program.
 
@@ -10,7 +10,7 @@ pub const MINOR: u32 = 36;
 
 /// `v1.36.0`
 pub fn git_version() -> String {
-    format!("v{MAJOR}.{MINOR}.0")
+    format!("v{}.0", Release::DEFAULT)
 }
 
 /// A minor release of Kubernetes 1, such as 1.36.
@@ -34,10 +34,12 @@ impl Release {
     pub const DEFAULT: Release = Release(MINOR);
     /// The oldest that `--emulated-version` takes
     pub const OLDEST_EMULATED: Release = Release(34);
+    /// The newest that it takes
+    pub const NEWEST: Release = Release(37);
 
     /// A value of `--emulated-version`.
     pub fn emulated(text: &str) -> Result<Release, ReleaseError> {
-        text.parse::<Release>()?.between(Release::OLDEST_EMULATED, Release::DEFAULT)
+        text.parse::<Release>()?.between(Release::OLDEST_EMULATED, Release::NEWEST)
     }
 
     pub fn between(self, oldest: Release, newest: Release) -> Result<Release, ReleaseError> {

@@ -146,8 +146,8 @@ pub(crate) async fn create_system_objects(server: ApiServer) {
 /// Deletes the APIServices that an earlier start has made for versions that are off now.
 async fn retire_api_services(server: &ApiServer) {
     let Some(resource) = kinds::find("apiregistration.k8s.io", "v1", "apiservices") else { return };
-    let served = server.config().runtime_config.restrict(Catalog::builtin());
-    for group in Catalog::builtin().groups() {
+    let served = server.config().runtime_config.restrict(server.config().builtin_kinds());
+    for group in Catalog::newest().groups() {
         for version in
             group.versions.iter().filter(|version| served.served(&group.name, version).next().is_none())
         {

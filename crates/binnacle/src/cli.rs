@@ -116,7 +116,7 @@ pub(crate) struct Up {
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one [default: *]
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) controllers: Option<controllers::Selection>,
-    /// The release of Kubernetes whose API is served, from 1.34 on [default: the newest]
+    /// The release of Kubernetes whose API is served, from 1.34 to 1.37 [default: 1.36]
     #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
     pub(crate) emulated_version: Option<Release>,
     /// Where the API server listens (HTTPS): ADDRESS:PORT, or a port; 0 is a free one [default: 127.0.0.1:6443]
@@ -176,7 +176,7 @@ pub(crate) struct LocalCluster {
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
     #[arg(long, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
-    /// The release of Kubernetes whose API is served, from 1.34 on [default: the newest]
+    /// The release of Kubernetes whose API is served, from 1.34 to 1.37 [default: 1.36]
     #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) emulated_version: Release,

@@ -46,9 +46,10 @@ async fn a_control_plane_runs_workloads_and_collects_their_garbage() {
 }
 
 #[tokio::test]
-async fn so_does_one_that_emulates_an_older_release() {
+async fn so_does_one_that_emulates_another_release() {
     let emulating = |release: &str| ControlPlane::builder().nodes(1).emulated_version(release).start();
     assert_eq!(run_a_deployment(emulating("1.34").await.unwrap()).await.get("terminatingReplicas"), None);
+    assert_eq!(run_a_deployment(emulating("1.37").await.unwrap()).await["terminatingReplicas"], 0);
     assert!(
         matches!(emulating("1.33").await, Err(Error::Start(reason)) if reason.contains("between 1.34 and"))
     );

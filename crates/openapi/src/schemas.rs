@@ -36,7 +36,9 @@ impl<'a> Schemas<'a> {
     /// A `$ref` to a built-in type. The type and those that it needs are added to the document. An unknown type is any
     /// object.
     pub(crate) fn reference(&mut self, type_name: &str) -> Value {
-        let Some(kind) = Schema::builtin().type_(type_name) else { return json!({"type": "object"}) };
+        let Some(kind) = Schema::of(self.catalog.release()).type_(type_name) else {
+            return json!({"type": "object"});
+        };
         let name = kind.openapi_name();
         if !self.schemas.contains_key(&name) {
             // Inserted before the fields are processed, because types may be recursive.
@@ -174,7 +176,7 @@ impl<'a> Schemas<'a> {
         if let Some(key) = field.merge_key {
             schema["x-kubernetes-patch-merge-key"] = json!(key);
         }
-        let parent = Schema::builtin().type_(type_name);
+        let parent = Schema::of(self.catalog.release()).type_(type_name);
         let strategy = match (field.patch_merge, field.patch_retain_keys) {
             (true, true) => "merge,retainKeys",
             (true, false) => "merge",

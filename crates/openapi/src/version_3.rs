@@ -39,10 +39,13 @@ pub fn root(catalog: &Catalog) -> Value {
 /// definitions for others.
 pub fn hash_of(catalog: &Catalog, group: &str, version: &str) -> String {
     let mut hash = env!("OPENAPI_SOURCES").to_owned();
+    if catalog.release() != Catalog::builtin().release() {
+        hash.push_str(&catalog.release().0.to_string());
+    }
     let customs = catalog.served(group, version).filter_map(|resource| resource.custom.as_ref());
     let mut definitions: String = customs.map(|custom| custom.identity() + "\n").collect();
     // Clients keep a document by its hash, also over a restart of the server with another `--runtime-config`.
-    let off = Catalog::builtin()
+    let off = Catalog::of(catalog.release())
         .served(group, version)
         .filter(|row| catalog.find(group, version, &row.plural).is_none());
     definitions.extend(off.map(|row| format!("-{}\n", row.plural)));

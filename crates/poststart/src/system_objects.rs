@@ -47,7 +47,7 @@ const GROUP_PRIORITIES: &[(&str, i32)] = &[
 ];
 
 pub fn all(config: &Config) -> Vec<SystemObject> {
-    let mut all = api_services(&config.runtime_config.restrict(Catalog::builtin()));
+    let mut all = api_services(&config.runtime_config.restrict(config.builtin_kinds()));
     all.extend(priority_classes());
     let range = config.service_ranges().map(|ranges| service_cidr(&ranges));
     all.extend(range.map(|value| SystemObject { plural: "servicecidrs", group: "networking.k8s.io", value }));

@@ -154,8 +154,10 @@ impl Registry {
         let custom = write.resource.custom.is_some();
         let mut errors = Vec::new();
         if custom {
-            let validate =
-                |resource: &kinds::Resource, new: &Value, _: &Value| validate::create(resource, new);
+            let gates = self.config().feature_gates.gates().clone();
+            let validate = move |resource: &kinds::Resource, new: &Value, _: &Value| {
+                validate::create_with(&gates, resource, new)
+            };
             errors = self.rules.validate_keywords(write.resource, &value, &Value::Null, validate).await?;
         }
         self.rules.validate_object(write, &value, None, &mut errors).await?;

@@ -102,7 +102,9 @@ impl Registry {
 
     pub(crate) async fn after_removal(&self, write: &Write<'_>, object: &Value, revision: i64) {
         self.wait_until_cached(write, revision).await;
-        if Extension::of(write.stored()) == Extension::Service {
+        // From 1.37 on, only the controller of Endpoints deletes them.
+        let is_older = self.config().feature_gates.releases().emulated.0 < 37;
+        if is_older && Extension::of(write.stored()) == Extension::Service {
             self.delete_endpoints(object).await;
         }
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use apimachinery::Value;
 use apimachinery::gates::Gates;
 use apimachinery::kinds::Resource;
+use apimachinery::version::Release;
 use apimachinery::views::corev1::{Pod, PodMut, PodSpec as Spec, PodSpecMut, VolumeMount};
 use apimachinery::views::{View, ViewMut};
 
@@ -124,6 +125,45 @@ const GATED: &[(&str, Root, &[&str])] = &[
     ),
 ];
 
+/// The same for fields that only 1.37 has.
+const GATED_SINCE_37: &[(&str, Root, &[&str])] = &[
+    (
+        "AtomicWriteVolumeUserFields",
+        PodSpec,
+        &[
+            "volumes.configMap|downwardAPI|projected|secret.defaultUser",
+            "volumes.configMap|downwardAPI|secret.items.user",
+            "volumes.projected.sources.configMap|downwardAPI|secret.items.user",
+            "volumes.projected.sources.clusterTrustBundle|podCertificate|serviceAccountToken.user",
+        ],
+    ),
+    ("EmptyDirVolumeMode", PodSpec, &["volumes.emptyDir.mode"]),
+    ("EvictionRequestAPI", PodSpec, &["evictionResponders"]),
+    ("GRPCContainerProbeTLS", PodSpec, &["CONTAINERS.livenessProbe|readinessProbe|startupProbe.grpc.mode"]),
+    (
+        "H2CContainerProbe",
+        PodSpec,
+        &[
+            "CONTAINERS.livenessProbe|readinessProbe|startupProbe.httpGet.protocol",
+            "CONTAINERS.lifecycle.postStart|preStop.httpGet.protocol",
+        ],
+    ),
+    ("VolumeBindMountOptions", PodSpec, &["CONTAINERS.volumeMounts.bindMountOptions"]),
+    ("CSIVolumeHealth", POD, &["status.volumeHealth"]),
+    ("CSIVolumeHealth", Type("core.v1.PersistentVolumeClaim"), &["status.healthStatus"]),
+    ("CSIVolumeHealth", Type("storage.v1.CSINode"), &["status.storageHealth"]),
+    ("InPlacePodVerticalScalingSchedulerPreemption", Type("core.v1.Node"), &["spec.podPreemptionPolicy"]),
+    ("KubeletInUserNamespace", Type("core.v1.Node"), &["status.nodeInfo.runningInUserNamespace"]),
+    ("WorkloadWithJob", Type("batch.v1.Job"), &["spec.scheduling"]),
+    ("WorkloadWithJob", Type("batch.v1.CronJob"), &["spec.jobTemplate.spec.scheduling"]),
+    ("DRADerivedAttributes", ClaimSpec, &["devices.requests.exactly|firstAvailable.derivedAttributes"]),
+    ("DRAOptionalNodeOperations", CLAIM, &["status.allocation.devices.results.skipNodeOperations"]),
+    ("DRAOptionalNodeOperations", SLICE, &["spec.skipNodeOperations"]),
+    ("DRADeviceCompatibilityGroups", SLICE, &["spec.devices.consumesCounters.compatibilityGroups"]),
+    ("DRANodeAllocatableResources", SLICE, &["spec.devices.nodeAllocatableResources"]),
+    ("DRAPartitionableDevicesType", SLICE, &["spec.partitionTypeAttribute"]),
+];
+
 const INIT_RESTART_POLICY: &str = "initContainers.restartPolicy";
 const DATA_SOURCE: &str = "spec.dataSourceRef";
 
@@ -144,7 +184,8 @@ pub(crate) fn drop_disabled(gates: &Gates, stored: &Resource, new: &mut Value, o
         let old = root.iter().fold(old.unwrap_or(&Value::Null), |value, field| &value[field]);
         drop_image_volumes(spec, Spec::of(old));
     }
-    for (gate, root, paths) in GATED {
+    let newer = if gates.release() >= Release(37) { GATED_SINCE_37 } else { &[] };
+    for (gate, root, paths) in GATED.iter().chain(newer) {
         let Some(root) = root.in_type(stored).filter(|_| !gates.is_on(gate)) else { continue };
         let uses = |object: &Value, counts: fn(&str, &Value) -> bool| {
             let start = root.iter().fold(object, |value, field| &value[field]);
@@ -251,7 +292,6 @@ mod tests {
     use apiconfig::feature_gates::{Support, all};
     use apimachinery::kinds;
     use apimachinery::schema::{Kind, Schema};
-    use apimachinery::version::Release;
     use serde_json::json;
 
     use super::*;
@@ -263,7 +303,7 @@ mod tests {
             Kind::Array(item) => exists(item, path),
             Kind::Map(member) => step == "*" && exists(member, rest),
             Kind::Ref(name) => alternatives(step).all(|field| {
-                Schema::builtin()
+                Schema::union()
                     .type_(name)
                     .unwrap()
                     .field(field)
@@ -275,7 +315,7 @@ mod tests {
 
     #[test]
     fn every_path_is_a_field_of_a_stored_kind() {
-        for (gate, root, paths) in GATED {
+        for (gate, root, paths) in GATED.iter().chain(GATED_SINCE_37) {
             let stored = kinds::resources().iter().filter(|resource| resource.is_stored_form());
             let roots: Vec<_> =
                 stored.filter_map(|resource| Some((resource.type_name, root.in_type(resource)?))).collect();
@@ -322,7 +362,7 @@ mod tests {
         let asked = regex::Regex::new(r#"gates(?:\(\))?\s*\.is_on\("(\w+)"\)"#).unwrap();
         let mut read: BTreeSet<&str> =
             asked.captures_iter(&code).map(|found| found.extract::<1>().1[0]).collect();
-        read.extend(GATED.iter().map(|(gate, _, _)| *gate));
+        read.extend(GATED.iter().chain(GATED_SINCE_37).map(|(gate, _, _)| *gate));
         let switchable =
             all(Release::DEFAULT).filter(|gate| matches!(gate.support, Support::Switch | Support::Fields));
         assert_eq!(read, switchable.map(|gate| gate.name).collect());

@@ -12,7 +12,7 @@ use admission::Environment;
 use apimachinery::status::{GroupResource, Status, quote};
 use apimachinery::views::View;
 use apimachinery::views::rbacv1::{ClusterRole, RoleBinding};
-use apimachinery::{Value, json, meta};
+use apimachinery::{Value, meta};
 use apirequest::User;
 use apirequest::user::GROUP_MASTERS;
 use auth::authz::Attributes;
@@ -39,7 +39,7 @@ pub(crate) async fn check(
 ) -> Result<(), Status> {
     if write.resource.group != GROUP
         || write.caller.is_in(GROUP_MASTERS)
-        || old.is_some_and(|old| changes_only_garbage_collection(object, old))
+        || old.is_some_and(|old| admission::changes_only_garbage_collection(object, old))
     {
         return Ok(());
     }
@@ -62,19 +62,6 @@ pub(crate) async fn check_parameters(
         return Ok(());
     }
     Box::pin(parameters::check(environment, write, object, old)).await
-}
-
-fn changes_only_garbage_collection(object: &Value, old: &Value) -> bool {
-    let rest = |object: &Value| {
-        let mut rest = object.clone();
-        let mut meta = meta::of_mut(&mut rest);
-        meta.set_type("", "");
-        for field in ["ownerReferences", "finalizers", "selfLink", "managedFields", "resourceVersion"] {
-            meta.remove(field);
-        }
-        rest
-    };
-    json::is_same(&rest(object), &rest(old))
 }
 
 /// A write of a role or a binding.

@@ -7,6 +7,7 @@ pub mod addresses;
 pub(crate) mod devices;
 mod holdings;
 mod node_ports;
+pub(crate) mod pod_certificates;
 
 use apimachinery::kinds::Resource;
 
@@ -18,6 +19,8 @@ pub(crate) enum Extension {
     Service,
     /// Compiles selectors, and checks admin access and the permissions on the status (devices.rs)
     Devices(devices::Kind),
+    /// Checks the issued certificate and the permission to sign (pod_certificates.rs)
+    PodCertificateRequest,
     /// Validates the schemas and compiles their rules (rules.rs)
     CustomResourceDefinition,
     /// Compiles the expressions of a webhook or a policy (rules.rs)
@@ -28,6 +31,7 @@ impl Extension {
     pub(crate) fn of(stored: &Resource) -> Extension {
         match stored.type_name {
             "core.v1.Service" => Extension::Service,
+            "certificates.v1.PodCertificateRequest" => Extension::PodCertificateRequest,
             "resource.v1.DeviceClass" => Extension::Devices(devices::Kind::Class),
             "resource.v1.ResourceClaim" => Extension::Devices(devices::Kind::Claim),
             "resource.v1.ResourceClaimTemplate" => Extension::Devices(devices::Kind::ClaimTemplate),

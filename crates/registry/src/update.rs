@@ -17,7 +17,7 @@ use storage::object::Object;
 use storage::{group_kind, group_resource};
 
 use crate::generic::{ATTEMPTS_MAX, encode, same_content};
-use crate::strategy::{Extension, devices};
+use crate::strategy::{Extension, devices, pod_certificates};
 use crate::write::Stage;
 use crate::{Part, Registry, Source, Write, cluster_policy};
 
@@ -249,8 +249,9 @@ impl Registry {
         if !custom && (part != Part::Main || !write.is_own()) {
             errors.extend(validate::update_part_with(gates, resource, part, &new, known));
         } else if part != Part::Main || !write.is_own() {
+            let gates = gates.clone();
             let validate = move |resource: &Resource, new: &Value, old: &Value| {
-                validate::update_part(resource, part, new, old)
+                validate::update_part_with(&gates, resource, part, new, old)
             };
             errors.extend(self.rules.validate_keywords(resource, &new, known, validate).await?);
         }
@@ -259,6 +260,9 @@ impl Registry {
         }
         errors.extend(cluster_policy::validate(config, stored, &new, Some(before.value())));
         errors.extend(self.rules.validate_definition(stored, part, &new, Some(before.value())).await?);
+        if extension == Extension::PodCertificateRequest && errors.is_empty() {
+            errors = Box::pin(pod_certificates::validate_answer(&self.environment, write, &new, known)).await;
+        }
         if !errors.is_empty() {
             return Err(Status::invalid(group_kind(stored), name, &errors));
         }

@@ -68,7 +68,7 @@ impl Cacher {
         tasks: &Tasks,
         shutdown: CancellationToken,
     ) -> Result<(Cacher, Storage), OpenError> {
-        let crds = Arc::new(Crds::new());
+        let crds = Arc::new(Crds::new(config.builtin_kinds()));
         readers.push(crds.clone());
         let (storage, cache, stores) = stores::start(clients, &config, readers, tasks, &shutdown).await?;
         let cacher = Cacher {

@@ -90,7 +90,8 @@ impl Reader for Crds {
         if std::mem::take(&mut state.stale) {
             let generation = self.catalog.borrow().generation() + 1;
             let resources = state.crds.values().filter_map(|crd| crd.resources.as_ref());
-            self.catalog.send_replace(Arc::new(Catalog::with_definitions(generation, resources)));
+            let catalog = self.catalog.borrow().redefined(generation, resources);
+            self.catalog.send_replace(Arc::new(catalog));
         }
         for prefix in std::mem::take(&mut state.removed_prefixes) {
             cache.forget_empty(&prefix);
@@ -141,10 +142,10 @@ fn has_same_resources(old: &Outline, new: &Outline) -> bool {
 }
 
 impl Crds {
-    pub(crate) fn new() -> Crds {
+    pub(crate) fn new(builtin: &Arc<Catalog>) -> Crds {
         Crds {
             state: Mutex::default(),
-            catalog: watch::Sender::new(Catalog::builtin().clone()),
+            catalog: watch::Sender::new(builtin.clone()),
             changes: watch::Sender::new(0),
         }
     }
@@ -197,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_kind_is_served_while_its_definition_is_established() {
-        let (crds, cache) = (Crds::new(), WatchCache::new());
+        let (crds, cache) = (Crds::new(Catalog::builtin()), WatchCache::new());
         let step = |revision, crd| {
             crds.observe(&change("widgets.example.com", revision, crd));
             crds.settled(&cache);

@@ -184,7 +184,7 @@ fn stored_resource(key: &str) -> Option<(String, String)> {
     let mut parts = key.splitn(3, '/');
     let (first, second) = (parts.next()?, parts.next()?);
     let builtin = |prefix: &str| {
-        let resource = Catalog::builtin().find_storage(prefix)?;
+        let resource = Catalog::newest().find_storage(prefix)?;
         Some((resource.group.to_string(), resource.plural.to_string()))
     };
     builtin(&format!("{first}/{second}"))

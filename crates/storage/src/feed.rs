@@ -243,7 +243,7 @@ impl Feed {
         self.cache.begin_at(self.store, page.revision);
         for (prefix, kind) in self.cache.kinds().into_iter().filter(|(prefix, _)| self.follows(prefix)) {
             let objects = found.remove(&prefix).unwrap_or_default();
-            self.replace(Catalog::builtin().find_storage(&prefix), &kind, objects, page.revision);
+            self.replace(Catalog::newest().find_storage(&prefix), &kind, objects, page.revision);
         }
         self.readers.iter().for_each(|reader| reader.settled(&self.cache));
         self.publish(page.revision);
@@ -490,7 +490,7 @@ fn parse_key(key: &str) -> Option<ParsedKey> {
     ends.reverse();
     for end in &ends {
         let (prefix, item) = (key.get(..*end)?, key.get(end + 1..)?);
-        let Some(resource) = Catalog::builtin().find_storage(prefix) else { continue };
+        let Some(resource) = Catalog::newest().find_storage(prefix) else { continue };
         let segments = if resource.namespaced { 2 } else { 1 };
         let fits = item.split('/').count() == segments && item.split('/').all(|part| !part.is_empty());
         return fits.then(|| ParsedKey {

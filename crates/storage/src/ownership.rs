@@ -3,7 +3,6 @@
 use apimachinery::kinds::Resource;
 use apimachinery::patch::apply;
 use apimachinery::rest::{self, Part};
-use apimachinery::schema::Schema;
 use apirequest::now_s;
 
 /// The field manager of the server's own writes.
@@ -24,7 +23,7 @@ pub fn of_write<'a>(
         _ => Part::Main,
     };
     apply::Write {
-        schema: Schema::builtin(),
+        schema: resource.schema(),
         custom: resource.custom.as_ref().map(|custom| custom.schema()),
         type_name: resource.type_name,
         api_version,

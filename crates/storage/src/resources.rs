@@ -21,7 +21,10 @@ impl<'a> ResourceId<'a> {
 impl ResourceId<'static> {
     /// The version `v1` of one of the constants below.
     pub fn v1(self) -> &'static Arc<Resource> {
-        kinds::find(self.group, "v1", self.plural).expect("a test finds every constant in the catalog")
+        let newer = || kinds::Catalog::newest().find(self.group, "v1", self.plural);
+        kinds::find(self.group, "v1", self.plural)
+            .or_else(newer)
+            .expect("a test finds every constant in the catalog")
     }
 }
 
@@ -44,6 +47,7 @@ macro_rules! constants {
 
 constants! {
     BINDINGS = "" "bindings",
+    CLUSTER_TRUST_BUNDLES = "certificates.k8s.io" "clustertrustbundles",
     CONFIG_MAPS = "" "configmaps",
     EVENTS = "" "events",
     LIMIT_RANGES = "" "limitranges",
@@ -51,6 +55,7 @@ constants! {
     NODES = "" "nodes",
     PERSISTENT_VOLUME_CLAIMS = "" "persistentvolumeclaims",
     PERSISTENT_VOLUMES = "" "persistentvolumes",
+    POD_CERTIFICATE_REQUESTS = "certificates.k8s.io" "podcertificaterequests",
     PODS = "" "pods",
     POD_TEMPLATES = "" "podtemplates",
     REPLICATION_CONTROLLERS = "" "replicationcontrollers",

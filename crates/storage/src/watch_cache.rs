@@ -112,7 +112,7 @@ impl WatchCache {
             complete_since: AtomicI64::new(i64::MAX),
             frames: frames::Frames::default(),
         };
-        kinds::resources().iter().for_each(|resource| drop(cache.kind(resource)));
+        kinds::Catalog::newest().resources().iter().for_each(|resource| drop(cache.kind(resource)));
         cache
     }
 

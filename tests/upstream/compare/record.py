@@ -26,6 +26,8 @@ class Options:
     share: float
     only: str
     keeps_all: bool
+    # Asks another release than the one that an area names.
+    release: str
 
 
 def areas(module: str) -> list[Area]:
@@ -39,15 +41,16 @@ def modules() -> list[str]:
 
 def record(module: str, options: Options) -> None:
     began, steps, sent = time.monotonic(), list[Json](), 0
+    setups = [area.setup.on(options.release) for area in areas(module)]
     if not options.only:
-        for release in {area.setup.release for area in areas(module)}:
+        for release in {setup.release for setup in setups}:
             shutil.rmtree(programs(release) / "counts" / module, ignore_errors=True)
-    for area in areas(module):
+    for area, setup in zip(areas(module), setups, strict=True):
         chosen = [seed for label, seed in area.seeds.items() if re.search(options.only, label)]
         scripts = [script for script in area.scripts if re.search(options.only, script.__name__)]
         if not chosen and not scripts:
             continue
-        with real_server(area.setup, programs(area.setup.release) / "counts" / module) as server:
+        with real_server(setup, programs(setup.release) / "counts" / module) as server:
             recording = Recording(server, options.keeps_all)
             namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
             Session(recording, "start").create(namespace)
@@ -56,7 +59,7 @@ def record(module: str, options: Options) -> None:
                 try_seed(run, area, seed)
             for script in scripts:
                 script(Session(recording, script.__name__))
-        start = {"arguments": area.setup.arguments(), "files": area.setup.all_files(), "placeholders": PLACEHOLDERS}
+        start = {"arguments": setup.arguments(), "files": setup.all_files(), "placeholders": PLACEHOLDERS}
         steps += [{"server": start}, *recording.steps]
         sent += recording.sent
     options.out.mkdir(parents=True, exist_ok=True)

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from compare.values import Json
 
@@ -49,6 +49,11 @@ class Setup:
     # Names with their groups.
     users: Mapping[str, list[str]] = field(default_factory=dict)
     release: str = RELEASE
+
+    def on(self, release: str) -> "Setup":
+        """The real server of another release, and ours with the flag for it. An empty text changes nothing."""
+        flags = {"emulated-version": release.rpartition(".")[0], **self.flags}
+        return replace(self, release=release, flags=flags) if release else self
 
     def arguments(self) -> list[str]:
         return [f"--{name}={value}" for name, value in {**FLAGS, **self.flags}.items()]

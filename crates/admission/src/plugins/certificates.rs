@@ -1,18 +1,16 @@
-//! Checks the permissions to approve, sign and request certificates.
+//! Checks the permissions to approve, sign and request certificates, and to attest for a signer.
 //!
-//! The signer's name is a resource, `signers` in `certificates.k8s.io`, with the verbs `approve` and `sign`;
-//! `example.com/*` stands for all signers of a domain. Source: upstream `plugin/pkg/admission/certificates`.
+//! Source: upstream `plugin/pkg/admission/certificates`.
 
 use apimachinery::Value;
 use apimachinery::groups::certificates::x509::subject_organizations;
 use apimachinery::status::{Status, quote};
 use apimachinery::views::View;
-use apimachinery::views::certificatesv1::CertificateSigningRequest;
+use apimachinery::views::certificatesv1::{CertificateSigningRequest, ClusterTrustBundle};
 use apirequest::user::GROUP_MASTERS;
-use auth::authz;
-use storage::resources::CERTIFICATE_SIGNING_REQUESTS;
+use storage::resources::{CERTIFICATE_SIGNING_REQUESTS, CLUSTER_TRUST_BUNDLES};
 
-use crate::{Attributes, Operation};
+use crate::{Attributes, Operation, changes_only_garbage_collection};
 
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
@@ -40,6 +38,22 @@ pub(crate) async fn check_signing(attributes: &Attributes<'_>, new: &Value) -> R
     authorize(attributes, "sign").await
 }
 
+/// `attest` on the signer of a ClusterTrustBundle that is written.
+pub(crate) async fn check_attestation(attributes: &Attributes<'_>, new: &Value) -> Result<(), Status> {
+    let signer = ClusterTrustBundle::of(new).spec().signer_name();
+    let is_bundle = attributes.resource_id() == CLUSTER_TRUST_BUNDLES && attributes.resource.custom.is_none();
+    if !is_bundle
+        || attributes.operation == Operation::Delete
+        || signer.is_empty()
+        || attributes.old.is_some_and(|old| changes_only_garbage_collection(new, old))
+    {
+        return Ok(());
+    }
+    let is_allowed = attributes.environment.allows_signer(attributes.caller, "attest", signer).await;
+    attributes
+        .require(is_allowed, format_args!("user not permitted to attest for signerName {}", quote(signer)))
+}
+
 /// The signer for API clients issues no certificates for the group `system:masters`.
 pub(crate) fn check_subject(attributes: &Attributes<'_>, new: &Value) -> Result<(), Status> {
     if !attributes.creates(CERTIFICATE_SIGNING_REQUESTS)
@@ -58,21 +72,8 @@ pub(crate) fn check_subject(attributes: &Attributes<'_>, new: &Value) -> Result<
 /// Requires `verb` on the signer of the stored request.
 async fn authorize(attributes: &Attributes<'_>, verb: &str) -> Result<(), Status> {
     let signer = old_csr(attributes).spec().signer_name();
-    let domain = signer.split('/').next().unwrap_or_default();
-    for name in [signer, &format!("{domain}/*")] {
-        let asked = authz::Attributes {
-            verb,
-            name,
-            is_resource: true,
-            api_group: CERTIFICATE_SIGNING_REQUESTS.group,
-            api_version: "*",
-            resource: "signers",
-            ..authz::Attributes::of_user(attributes.caller)
-        };
-        let decision = attributes.environment.authorize(&asked).await;
-        if decision.allows() {
-            return Ok(());
-        }
+    if attributes.environment.allows_signer(attributes.caller, verb, signer).await {
+        return Ok(());
     }
     Err(attributes
         .forbidden(format_args!("user not permitted to {verb} requests with signerName {}", quote(signer))))

@@ -19,13 +19,14 @@ use auth::pod_references::MIRROR;
 use storage::item;
 use storage::object::Object;
 use storage::resources::{
-    CERTIFICATE_SIGNING_REQUESTS, CSI_NODES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_SLICES,
-    ResourceId, SERVICE_ACCOUNTS,
+    CERTIFICATE_SIGNING_REQUESTS, CSI_NODES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS,
+    POD_CERTIFICATE_REQUESTS, PODS, RESOURCE_SLICES, ResourceId, SERVICE_ACCOUNTS,
 };
 
 use crate::{Attributes, Operation};
 
 mod audiences;
+mod pod_certificates;
 mod references;
 
 use references::Reference;
@@ -68,6 +69,12 @@ pub(crate) async fn check(attributes: &Attributes<'_>, value: &Value) -> Result<
         (PERSISTENT_VOLUME_CLAIMS, _) => check_claim(attributes, node, PersistentVolumeClaim::of(value)),
         (SERVICE_ACCOUNTS, "token") => check_token(attributes, node, TokenRequest::of(value)).await,
         (LEASES, _) => check_lease(attributes, node, name),
+        (POD_CERTIFICATE_REQUESTS, _) if attributes.is_since(37) => {
+            Box::pin(pod_certificates::check(attributes, node, View::of(value))).await
+        }
+        (CSI_NODES, "status") if name == node => {
+            Err(attributes.forbidden("CSIVolumeHealth feature gate is disabled"))
+        }
         (CSI_NODES, _) => attributes
             .require(name == node, "can only access CSINode with the same name as the requesting node"),
         (RESOURCE_SLICES, _) => check_slice(attributes, node, ResourceSlice::of(value)),

@@ -35,7 +35,12 @@ impl StoreOverride {
     pub fn stored_resource(name: &str) -> Result<&'static Arc<Resource>, &'static str> {
         let is_named =
             |resource: &&Arc<Resource>| name.split_once('/') == Some((&resource.group, &resource.plural));
-        match kinds::resources().iter().filter(|resource| resource.verbs.watch).find(is_named) {
+        match kinds::Catalog::newest()
+            .resources()
+            .iter()
+            .filter(|resource| resource.verbs.watch)
+            .find(is_named)
+        {
             None => Err("no built-in resource of this name is stored"),
             Some(resource) if INSEPARABLE.contains(&&*resource.plural) => {
                 Err("the resource stays in --etcd-servers, because it is written in transactions with others")

@@ -15,10 +15,14 @@ pub(crate) fn standard(conditions: ListAt<'_, Condition<'_>>) {
     for condition in conditions {
         let (type_, status) = (condition.type_(), condition.status());
         if !seen.insert(type_.text()) {
-            type_.duplicate();
+            if condition.is_since(37) { condition.duplicate_as(type_.text()) } else { type_.duplicate() }
         }
-        type_.format_even_empty(names::qualified_name);
-        status.one_of_even_empty(&["False", "True", "Unknown"]);
+        if !condition.is_since(37) || type_.require("is required") {
+            type_.format_even_empty(names::qualified_name);
+        }
+        if !condition.is_since(37) || status.require("") {
+            status.one_of_even_empty(&["False", "True", "Unknown"]);
+        }
         if condition.observed_generation().int() < 0 {
             condition.observed_generation().invalid("must be greater than or equal to zero");
         }

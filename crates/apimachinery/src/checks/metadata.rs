@@ -127,17 +127,25 @@ pub(crate) fn known_finalizer(finalizer: &Cursor<'_>) {
 fn owner_references(owners: ListAt<'_, OwnerReference<'_>>) {
     let mut controller: Option<String> = None;
     for owner in owners {
-        // Upstream does not say which reference is wrong.
         let (api_version, kind) = (owner.api_version().text(), owner.kind().text());
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        if version.is_empty() || version.contains('/') {
-            owner.api_version().reported_in(&owners).invalid_as(api_version, "version must not be empty");
-        }
-        for field in [owner.kind(), owner.name(), owner.uid()].into_iter().filter(|field| field.is_empty()) {
-            field.reported_in(&owners).invalid_as("", "must not be empty");
+        let is_malformed = version.is_empty() || version.contains('/');
+        let others = [owner.kind(), owner.name(), owner.uid()].into_iter().filter(|field| field.is_empty());
+        if owner.is_since(37) {
+            if owner.api_version().require("must not be empty") && is_malformed {
+                owner.api_version().invalid("must be <group>/<version> or <version>");
+            }
+            others.for_each(|field| field.required("must not be empty"));
+        } else {
+            // Upstream does not say which reference is wrong.
+            if is_malformed {
+                owner.api_version().reported_in(&owners).invalid_as(api_version, "version must not be empty");
+            }
+            others.for_each(|field| field.reported_in(&owners).invalid_as("", "must not be empty"));
         }
         if (group, version, kind) == ("", "v1", "Event") {
-            owners.invalid_as(shown(owner.view()), "/v1, Kind=Event is disallowed from being an owner");
+            let at = if owner.is_since(37) { owner } else { owner.reported_at(&owners) };
+            at.invalid_as(shown(owner.view()), "/v1, Kind=Event is disallowed from being an owner");
         }
         if owner.controller().is_true() {
             let name = format!("{kind}/{}", owner.name().text());

@@ -32,13 +32,26 @@ const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
 
 fn name_warning(metadata: ObjectMetaAt<'_>) {
+    if let Some(why) = why_reserved(metadata) {
+        metadata.name().warn(why);
+    }
+}
+
+/// A stored object stays writable, because its error is not new.
+fn unreserved_name(metadata: ObjectMetaAt<'_>) {
+    if let Some(why) = why_reserved(metadata).filter(|_| metadata.is_since(37)) {
+        metadata.name().invalid(why);
+    }
+}
+
+fn why_reserved(metadata: ObjectMetaAt<'_>) -> Option<String> {
     const SUFFIX: &str = ".static.k8s.io";
-    if metadata.name().text().ends_with(SUFFIX) {
-        metadata.name().warn(format!(
+    metadata.name().text().ends_with(SUFFIX).then(|| {
+        format!(
             "names ending with {SUFFIX:?} are reserved for static manifest-based configurations and cannot be managed \
              via the API"
-        ));
-    }
+        )
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub(crate) use controller_revision::ControllerRevisionStrategy;
 pub(crate) use daemon_set::DaemonSetStrategy;
 pub(crate) use deployment::DeploymentStrategy;
 pub(crate) use replica_set::ReplicaSetStrategy;
+pub(super) use stateful_set::DEFAULTS_SINCE_37 as STATEFUL_SET_DEFAULTS_SINCE_37;
 pub(crate) use stateful_set::StatefulSetStrategy;
 
 use crate::defaulter::Defaulter;

@@ -76,12 +76,13 @@ fn spec_with_subject(spec: SubjectAccessReviewSpecAt<'_>) {
 }
 
 fn attributes(object: ResourceAttributesAt<'_>, path: NonResourceAttributesAt<'_>) {
+    const ONE: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
     match (object.is_set(), path.is_set()) {
+        (true, true) | (false, false) if path.is_since(37) => {
+            path.reported_at(&path.root().child("spec")).invalid(ONE)
+        }
         (true, true) => path.invalid("cannot be specified in combination with resourceAttributes"),
-        (false, false) => object.invalid_as(
-            Value::Null,
-            "exactly one of nonResourceAttributes or resourceAttributes must be specified",
-        ),
+        (false, false) => object.invalid_as(Value::Null, ONE),
         _ => {}
     }
     // Unknown operators are allowed, because the client may be newer than the server.

@@ -9,12 +9,14 @@ mod claim_status;
 mod device_class;
 mod parts;
 mod slice;
+mod taint_rule;
 
 pub(crate) use claim::{ResourceClaimStrategy, ResourceClaimTemplateStrategy};
 pub use claim_status::DeviceId;
 pub(crate) use device_class::DeviceClassStrategy;
 pub(crate) use parts::expressions;
 pub(crate) use slice::ResourceSliceStrategy;
+pub(crate) use taint_rule::DeviceTaintRuleStrategy;
 
 use crate::defaulter::Defaulter;
 

@@ -8,6 +8,7 @@ mod volume_attachment;
 mod volume_attributes_class;
 
 pub(crate) use csi_driver::CSIDriverStrategy;
+pub(super) use csi_driver::DEFAULTS_SINCE_37;
 pub(crate) use csi_node::CSINodeStrategy;
 pub(crate) use csi_storage_capacity::CSIStorageCapacityStrategy;
 pub(crate) use storage_class::StorageClassStrategy;

@@ -8,11 +8,14 @@ use std::sync::{Arc, OnceLock};
 
 use super::custom::{Resources, compare_versions};
 use super::{Group, Resource, Text, rows};
+use crate::version::Release;
 
 /// The kinds and groups that are served, with the ways to find them.
 #[derive(Debug)]
 pub struct Catalog {
     generation: u64,
+    /// That of the built-in kinds
+    release: Release,
     groups: Vec<Group>,
     resources: Vec<Arc<Resource>>,
     by_plural: HashMap<Text, Vec<Arc<Resource>>>,
@@ -23,10 +26,29 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The built-in kinds alone.
+    /// The built-in kinds of the default release.
     pub fn builtin() -> &'static Arc<Catalog> {
         static BUILTIN: OnceLock<Arc<Catalog>> = OnceLock::new();
         BUILTIN.get_or_init(|| Arc::new(Catalog::new(0, rows::groups(), linked(rows::resources()))))
+    }
+
+    /// The built-in kinds of the newest release. They are all that can be stored.
+    pub fn newest() -> &'static Arc<Catalog> {
+        static NEWEST: OnceLock<Arc<Catalog>> = OnceLock::new();
+        NEWEST.get_or_init(|| {
+            let catalog = Catalog::new(0, rows::newest::groups(), linked(rows::newest::resources()));
+            Arc::new(Catalog { release: Release::NEWEST, ..catalog })
+        })
+    }
+
+    /// The built-in kinds of a server that emulates `release`. Older releases than the default one switch some off.
+    pub fn of(release: Release) -> &'static Arc<Catalog> {
+        if release > Release::DEFAULT { Catalog::newest() } else { Catalog::builtin() }
+    }
+
+    /// The default or the newest release.
+    pub fn release(&self) -> Release {
+        self.release
     }
 
     /// The built-in kinds and those of definitions. Definitions of built-in resources are ignored.
@@ -34,7 +56,16 @@ impl Catalog {
         generation: u64,
         definitions: impl Iterator<Item = &'a Resources>,
     ) -> Catalog {
-        let builtin = Catalog::builtin();
+        Catalog::builtin().redefined(generation, definitions)
+    }
+
+    /// The same with the built-in kinds of this catalog's release.
+    pub fn redefined<'a>(
+        &self,
+        generation: u64,
+        definitions: impl Iterator<Item = &'a Resources>,
+    ) -> Catalog {
+        let builtin = Catalog::of(self.release);
         let is_builtin = |found: &Resource| {
             builtin
                 .by_plural
@@ -71,7 +102,7 @@ impl Catalog {
                 None => groups.push(Group { name, versions }),
             }
         }
-        let mut catalog = Catalog::new(generation, groups, resources);
+        let mut catalog = Catalog { release: self.release, ..Catalog::new(generation, groups, resources) };
         // The stored form may be a version that is not served.
         catalog.by_storage.extend(stored.into_iter().map(|stored| (stored.storage_prefix.clone(), stored)));
         // As upstream, a definition that is not established is served, but missing from discovery.
@@ -95,6 +126,7 @@ impl Catalog {
         Catalog {
             by_storage: self.by_storage.clone(),
             ending: self.ending.clone(),
+            release: self.release,
             ..Catalog::new(self.generation, groups, resources)
         }
     }
@@ -117,7 +149,8 @@ impl Catalog {
                     .or_insert_with(|| resource.stored().clone());
             }
         }
-        Catalog { generation, groups, resources, by_plural, by_kind, by_storage, ending: HashSet::new() }
+        let (release, ending) = (Release::DEFAULT, HashSet::new());
+        Catalog { generation, release, groups, resources, by_plural, by_kind, by_storage, ending }
     }
 
     /// Grows with each change; the built-in kinds alone are generation 0.

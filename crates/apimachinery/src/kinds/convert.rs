@@ -2,7 +2,6 @@
 //! conversion, and custom kinds whose versions differ in nothing but their name.
 
 use super::Resource;
-use crate::schema::Schema;
 use crate::{Value, json};
 
 /// From the form that `resource` serves to the stored form.
@@ -24,7 +23,7 @@ pub fn from_storage(resource: &Resource, value: Value) -> Value {
     let Some(conversion) = resource.options().conversion.filter(|_| value.is_object()) else { return value };
     let mut converted = (conversion.from_storage)(value);
     // The forms omit different empty fields. A stored object matches its type, so this cannot fail.
-    let _ = json::prune(Schema::builtin(), resource.type_name, &mut converted);
+    let _ = json::prune(resource.schema(), resource.type_name, &mut converted);
     converted
 }
 

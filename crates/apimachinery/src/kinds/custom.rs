@@ -328,6 +328,7 @@ fn resource(
         categories: names.categories().iter().map(owned).collect(),
         namespaced: spec.scope() == "Namespaced",
         type_name: "",
+        release: crate::version::Release::DEFAULT,
         storage_prefix: Text::Owned(format!("{}/{}", spec.group(), names.plural())),
         strategies: strategy::strategies(&custom),
         stored,

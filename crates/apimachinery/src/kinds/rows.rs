@@ -19,6 +19,9 @@ macro_rules! row {
     };
 }
 
+// After the macro, which it uses.
+pub(super) mod newest;
+
 fn namespace_row() -> Resource {
     let row = row!(core::NamespaceStrategy, "core.v1" "Namespace", "namespaces", "namespace")
         .short(&["ns"])

@@ -44,7 +44,7 @@ fn split(api_version: &str) -> (&str, &str) {
 fn stored_row(group: &str, kind: &str) -> Option<&'static Resource> {
     // Ingresses began in this group.
     let group = if (group, kind) == ("extensions", "Ingress") { "networking.k8s.io" } else { group };
-    let mut rows = Catalog::builtin().resources().iter();
+    let mut rows = Catalog::newest().resources().iter();
     rows.find(|row| row.group == group && row.kind == kind && row.is_stored_form()).map(|row| &**row)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn old_type_name(api_version: &str, kind: &str) -> Option<&'static st
 /// Whether `upgrade` leaves objects with this type as they are.
 pub fn is_current(api_version: &str, kind: &str) -> bool {
     let (group, version) = split(api_version);
-    match Catalog::builtin().find_kind(group, version, kind) {
+    match Catalog::newest().find_kind(group, version, kind) {
         Some(resource) => resource.is_stored_form(),
         None => stored_row(group, kind).is_none(),
     }
@@ -76,7 +76,7 @@ pub fn is_current(api_version: &str, kind: &str) -> bool {
 pub fn upgrade(value: Value) -> Value {
     let view = meta::of(&value);
     let (group, version) = split(view.api_version());
-    let catalog = Catalog::builtin();
+    let catalog = Catalog::newest();
     if let Some(resource) = catalog.find_kind(group, version, view.kind()) {
         return if resource.is_stored_form() { value } else { to_storage(resource, value) };
     }
@@ -89,7 +89,7 @@ pub fn upgrade(value: Value) -> Value {
     if let Some((_, convert)) = changed {
         convert(&mut value);
     }
-    groups::defaulters().apply(row.type_name, &mut value);
+    groups::defaulters(crate::version::Release::DEFAULT).apply(row.type_name, &mut value);
     value
 }
 

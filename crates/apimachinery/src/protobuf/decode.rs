@@ -91,7 +91,7 @@ pub(super) fn object(
 }
 
 fn members(type_name: &str, raw: &[u8], depth: usize) -> Result<Object, DecodeError> {
-    let schema = Schema::builtin();
+    let schema = Schema::union();
     let type_ = schema.type_(type_name).ok_or_else(|| DecodeError::NoSuchType(type_name.to_owned()))?;
     Decoder { schema, values: 0 }.object(type_, raw, depth)
 }

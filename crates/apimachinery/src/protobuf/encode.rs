@@ -21,7 +21,7 @@ pub enum EncodeError {
 
 /// Encodes an object without envelope. Members that the type does not have are left out.
 pub fn encode(type_name: &str, value: &Value) -> Result<Vec<u8>, EncodeError> {
-    let schema = Schema::builtin();
+    let schema = Schema::union();
     let type_ = schema.type_(type_name).ok_or_else(|| EncodeError::NoSuchType(type_name.to_owned()))?;
     let mut out = Writer::with_capacity(1024);
     match value {

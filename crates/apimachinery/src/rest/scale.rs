@@ -91,9 +91,11 @@ pub fn apply(resource: &Resource, workload: &Value, scale: &Value) -> Result<Val
         let scale = scale.typed::<Scale<'_>>();
         // Of a custom object, only the result is validated.
         if resource.custom.is_none() {
-            metadata::prefix(scale.metadata(), names::dns1123_subdomain);
-            metadata::common(scale.metadata());
-            metadata::known_finalizers(scale.metadata());
+            if resource.release.0 < 37 {
+                metadata::prefix(scale.metadata(), names::dns1123_subdomain);
+                metadata::common(scale.metadata());
+                metadata::known_finalizers(scale.metadata());
+            }
             scale.spec().replicas().not_negative();
         }
     });

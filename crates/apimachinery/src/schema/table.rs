@@ -2,6 +2,8 @@
 //!
 //! `None` means that the text is wrong, which only a broken build can cause.
 
+use std::collections::BTreeMap;
+
 use super::{Field, Kind, ListType, Message, Part, Type};
 
 /// Finds the types of a table: name, and all lines of the type.
@@ -25,24 +27,38 @@ pub(super) fn split(text: &'static str) -> impl Iterator<Item = (&'static str, &
     })
 }
 
-/// Parses one type, with the fields of `added`; `resolve` gives the table's own copy of a type's name.
+/// Parses one type from its lines in several tables; `resolve` gives the table's own copy of a type's name.
 pub(super) fn parse(
-    lines: &'static str,
-    added: &'static str,
+    texts: &[&'static str],
+    is_union: bool,
     resolve: impl Fn(&str) -> Option<&'static str>,
 ) -> Option<Type> {
-    let mut rows = lines.lines();
-    let mut head = rows.next()?.split(' ');
+    let mut head = texts.first()?.lines().next()?.split(' ');
     let name = head.next()?;
     let atomic = head.next() == Some("atomic");
-    let rows = rows.chain(added.lines().skip(1));
+    // By the name of the field: its line, and whether a later table has added it
+    let mut rows = BTreeMap::new();
+    for (index, text) in texts.iter().enumerate() {
+        for row in text.lines().skip(1) {
+            match (row.trim_start().split_once(' '), is_union) {
+                (Some((field, _)), true) => _ = rows.entry(field).or_insert((row, index > 0)),
+                (Some((field, _)), false) => _ = rows.insert(field, (row, index > 0)),
+                (None, true) => {}
+                (None, false) => _ = rows.remove(row.trim_start()),
+            }
+        }
+    }
     let marked = |word: &str| {
-        let rows = rows.clone().filter(|row| row.split(' ').skip(3).any(|each| each == word));
-        rows.filter_map(|row| row.split_whitespace().next()).collect()
+        let rows = rows.iter().filter(|(_, (row, _))| row.split(' ').skip(3).any(|each| each == word));
+        rows.map(|(field, _)| *field).collect()
     };
     let (granular, replaced) = (marked("granular"), marked("replace"));
-    let mut fields = rows.map(|row| field(row, name, &resolve)).collect::<Option<Vec<Field>>>()?;
-    fields.sort_by(|a, b| a.name.cmp(b.name));
+    let mut fields = Vec::new();
+    for (row, is_added) in rows.values() {
+        let mut field = field(row, name, &resolve)?;
+        field.pointer |= is_union && *is_added && matches!(field.kind, Kind::Ref(_));
+        fields.push(field);
+    }
     let mut message = Message::default();
     for (index, field) in fields.iter().enumerate().filter(|(_, field)| field.tag != 0) {
         place(&mut message, &field.inside, field.tag, index)?;

@@ -58,7 +58,10 @@ fn a_field_carries_every_fact_of_its_row() {
 
 #[test]
 fn every_type_parses_and_every_number_is_used_once() {
-    let schema = Schema::builtin();
+    [Schema::builtin(), Schema::of(Release::NEWEST), Schema::union()].into_iter().for_each(check_types);
+}
+
+fn check_types(schema: &Schema) {
     let (mut types, mut fields) = (0, 0);
     for name in schema.type_names() {
         let type_ = schema.type_(name).unwrap_or_else(|| panic!("{name} does not parse"));
@@ -81,12 +84,12 @@ fn an_unknown_type_or_field_is_none() {
 /// The generated table is changed by the generator only: `cargo run -p xtask -- schema`.
 #[test]
 fn the_generated_table_is_the_one_that_was_reviewed() {
-    let text = include_str!("../../schema/kubernetes-1.36.tbl");
     // FNV-1a, 64 bits: enough to notice an edit.
-    let hash = text
-        .bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    assert_eq!(format!("{hash:016x}"), "27cf77d25f2d03b1");
+    let hash = |text: &str| {
+        let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+    };
+    assert_eq!([TABLES[0], CHANGES].map(hash), ["27cf77d25f2d03b1", "933d3a2dc2d11cab"]);
 }
 
 #[test]
@@ -101,5 +104,17 @@ fn openapi_names_are_upstreams() {
         ("apiregistration.v1.APIService", "io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIService"),
     ] {
         assert_eq!(Schema::builtin().type_(short).unwrap().openapi_name(), full);
+    }
+}
+
+#[test]
+fn protobuf_keeps_the_fields_of_every_release_and_adds_none() {
+    use serde_json::json;
+    for node in [json!({"spec": {"drivers": null}}), json!({"spec": {"drivers": null}, "status": {}})] {
+        let bytes = crate::protobuf::encode("storage.v1.CSINode", &node).unwrap();
+        assert_eq!(
+            crate::protobuf::decode("storage.v1.CSINode", &bytes).unwrap().get("status"),
+            node.get("status")
+        );
     }
 }

@@ -13,6 +13,7 @@ use super::{Context, FieldPaths, MetadataField, Options, Part, Strategy, Subreso
 use crate::Value;
 use crate::amounts::Amounts;
 use crate::printer::{Column, Now};
+use crate::version::Release;
 use crate::views::resourcev1::DeviceSelector;
 use crate::views::{Cursor, ListAt, View, ViewMut};
 
@@ -23,11 +24,15 @@ pub(crate) struct Strategies {
     pub(crate) subresources: Vec<(Part, Arc<dyn AnySubresource>)>,
     /// `Scalable::selector_text` of a built-in kind
     pub(crate) selector_text: Option<fn(&Value) -> String>,
+    /// Replaces the columns and cells of `main`
+    pub(crate) table: Option<Table>,
 }
+
+pub(crate) type Table = (&'static [Column<'static>], fn(&Value) -> Vec<Value>);
 
 impl Strategies {
     pub(crate) fn new(main: Arc<dyn AnyStrategy>) -> Strategies {
-        Strategies { main, subresources: Vec::new(), selector_text: None }
+        Strategies { main, subresources: Vec::new(), selector_text: None, table: None }
     }
 
     pub(crate) fn add<S: for<'a> Subresource<'a, P> + 'static, P: SubresourceName>(&mut self) {
@@ -58,6 +63,8 @@ pub(crate) trait AnyStrategy: Send + Sync + RefUnwindSafe {
     fn validate<'a>(&self, new: Cursor<'a>, old: Option<&'a Value>);
 
     fn prepare_update<'a>(&self, _new: &'a mut Value, _old: &'a Value, _context: &Context<'_>) {}
+
+    fn complete<'a>(&self, _release: Release, _part: Part, _new: &'a mut Value, _old: Option<&'a Value>) {}
 
     fn validate_update<'a>(&self, _new: Cursor<'a>, _old: &'a Value) {}
 
@@ -102,6 +109,10 @@ impl<S: for<'a> Strategy<'a> + Send + Sync + RefUnwindSafe> AnyStrategy for S {
 
     fn initial_status(&self, object: &Value, status: &mut Value) {
         <S as Strategy>::initial_status(View::of(object), status);
+    }
+
+    fn complete<'a>(&self, release: Release, part: Part, new: &'a mut Value, old: Option<&'a Value>) {
+        <S as Strategy<'a>>::complete(release, part, ViewMut::of(new), old.map(View::of));
     }
 
     fn prepare_create(&self, new: &mut Value, context: &Context<'_>) {

@@ -141,6 +141,21 @@ pub(crate) fn unknown_formats(definition: &Value) -> BTreeSet<&str> {
     found.into_inner()
 }
 
+/// The types of the items of sets that are no scalars.
+pub(crate) fn compound_set_items(definition: &Value) -> BTreeSet<&str> {
+    let found = RefCell::new(BTreeSet::new());
+    for schema in schemas(spec_of(definition)) {
+        any_schema(schema, &|node| {
+            let type_ = node.get("items").and_then(Value::as_object).map_or("", |items| text(items, "type"));
+            if text(node, "x-kubernetes-list-type") == "set" && matches!(type_, "object" | "array") {
+                found.borrow_mut().insert(type_);
+            }
+            false
+        });
+    }
+    found.into_inner()
+}
+
 /// Validates a change of a definition's status.
 pub fn update_status(new: &Value) -> Vec<FieldError> {
     let mut errors = Vec::new();

@@ -275,7 +275,7 @@ fn is_hostname(text: &str) -> bool {
 }
 
 /// `local@domain`, alone or in angle brackets after a name.
-fn is_email(text: &str) -> bool {
+pub(crate) fn is_email(text: &str) -> bool {
     let text = text.trim();
     let address = match text.strip_suffix('>') {
         Some(text) => match text.split_once('<') {

@@ -95,6 +95,11 @@ impl<'a> Cursor<'a> {
         self.validation.gates
     }
 
+    /// Whether the rules are those of Kubernetes 1.`minor` or of a later release.
+    pub(crate) fn is_since(&self, minor: u32) -> bool {
+        self.gates().release().0 >= minor
+    }
+
     /// Another value with the same path.
     pub(crate) fn with(&self, value: &'a Value) -> Cursor<'a> {
         Cursor { value, ..*self }

@@ -10,6 +10,7 @@ use apimachinery::kinds::{Resource, find_kind};
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
 use apimachinery::structural::object::ReadError;
+use apimachinery::version::Release;
 use apimachinery::{Object, Value, json, managed_fields, meta, protobuf};
 use apirequest::negotiate;
 use apirequest::options::FieldValidation;
@@ -29,7 +30,7 @@ pub(crate) struct Expected {
 enum Form {
     Resource(Arc<Resource>),
     /// A built-in type that is no resource.
-    Type(&'static str),
+    Type(Release, &'static str),
 }
 
 impl Expected {
@@ -47,7 +48,7 @@ impl Expected {
             api_version: api_version.to_owned(),
             kind: kind.to_owned(),
             older: "",
-            form: Form::Type(type_name),
+            form: Form::Type(Release::DEFAULT, type_name),
         }
     }
 
@@ -55,11 +56,23 @@ impl Expected {
         Expected { older, ..self }
     }
 
+    /// For a type that is no resource and differs between releases.
+    pub(crate) fn in_release(self, release: Release) -> Expected {
+        Expected { form: Form::Type(release, self.type_name()), ..self }
+    }
+
+    pub(crate) fn schema(&self) -> &'static Schema {
+        match &self.form {
+            Form::Resource(resource) => resource.schema(),
+            Form::Type(release, _) => Schema::of(*release),
+        }
+    }
+
     /// In the built-in schema; empty for custom kinds.
     pub(crate) fn type_name(&self) -> &'static str {
         match &self.form {
             Form::Resource(resource) => resource.type_name,
-            Form::Type(name) => name,
+            Form::Type(_, name) => name,
         }
     }
 
@@ -67,7 +80,7 @@ impl Expected {
     fn prune(&self, value: &mut Value) -> Result<Vec<String>, ReadError> {
         match &self.form {
             Form::Resource(resource) => resource.read(value),
-            Form::Type(name) => Ok(json::prune(Schema::builtin(), name, value)?),
+            Form::Type(_, name) => Ok(json::prune(self.schema(), name, value)?),
         }
     }
 
@@ -75,7 +88,7 @@ impl Expected {
     fn prune_changed(&self, value: &mut Value, known: &Value) -> Result<Vec<String>, ReadError> {
         match &self.form {
             Form::Resource(resource) => resource.read_changed(value, known),
-            Form::Type(_) => self.prune(value),
+            Form::Type(..) => self.prune(value),
         }
     }
 
@@ -126,6 +139,10 @@ pub(crate) fn read(
     // Upstream reads a built-in kind in one pass. It prunes a custom object after it has read it.
     if has_duplicates && content_type == negotiate::JSON && !expected.type_name().is_empty() {
         found = order::as_in_document(found, body);
+    }
+    // Protobuf skips the fields of later releases without a word.
+    if content_type == negotiate::PROTOBUF {
+        found.clear();
     }
     meta::of_mut(&mut value).set_type(&expected.api_version, &expected.kind);
     match validation {

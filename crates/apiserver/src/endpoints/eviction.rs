@@ -11,6 +11,7 @@ use apimachinery::kinds::custom::has_condition;
 use apimachinery::kinds::{self, Resource};
 use apimachinery::selector::LabelSelector;
 use apimachinery::status::{Cause, FieldError, GroupKind, GroupResource, Path, Status};
+use apimachinery::version::Release;
 use apimachinery::views::corev1::{Pod, PodCondition, PodConditionMut, PodMut};
 use apimachinery::views::metav1::Condition;
 use apimachinery::views::policyv1::{
@@ -215,7 +216,8 @@ async fn check_budget(writes: &ServerWrites<'_>, pod: &Value) -> Result<Permissi
     if !has_condition(pod, "Ready") && allows_unready_pods(budget.value()) {
         return Ok(Permission::Unready(name));
     }
-    let mut edit = |current: &Value| decrement(current, &call.name);
+    let release = call.server.config().feature_gates.releases().emulated;
+    let mut edit = |current: &Value| decrement(release, current, &call.name);
     let write = writes.write(budgets, "status");
     match call.server.registry().update(&write, &name, Part::Status, Source::Patch, &mut edit).await? {
         // Missing: the budget was deleted, so the pod may be evicted.
@@ -246,8 +248,11 @@ fn allows_unready_pods(budget: &Value) -> bool {
 }
 
 fn refuse(why: String) -> Status {
-    let cause = Cause { reason: "DisruptionBudget".to_owned(), message: why, field: String::new() };
-    Status::too_many_requests(REFUSED, 0).with_cause(cause)
+    Status::too_many_requests(REFUSED, 0).with_cause(budget_cause(why))
+}
+
+fn budget_cause(message: String) -> Cause {
+    Cause { reason: "DisruptionBudget".to_owned(), message, field: String::new() }
 }
 
 fn being_processed(budget: &str) -> Status {
@@ -270,18 +275,23 @@ fn why_exhausted(status: PodDisruptionBudgetStatus<'_>) -> String {
 }
 
 /// The budget with one allowed disruption less, or an error if there is none.
-fn decrement(budget: &Value, pod: &str) -> Result<Value, Status> {
+fn decrement(release: Release, budget: &Value, pod: &str) -> Result<Value, Status> {
     let (name, status) = (meta::of(budget).name(), PodDisruptionBudget::of(budget).status());
     if status.observed_generation() < meta::of(budget).generation() {
         return Err(being_processed(name));
     }
     let allowed = status.disruptions_allowed();
+    let forbid = |why: &str, cause: &str| {
+        let message = format!("The disruption budget {name} does not allow evicting pods currently: {cause}");
+        let status = Status::forbidden(BUDGETS, name, why);
+        Err(if release >= Release(37) { status.with_cause(budget_cause(message)) } else { status })
+    };
     if allowed < 0 {
-        return Err(Status::forbidden(BUDGETS, name, "pdb disruptions allowed is negative"));
+        return forbid("pdb disruptions allowed is negative", "pdb disruptions allowed is negative");
     }
     if status.disrupted_pods().len() > DISRUPTED_PODS_MAX {
         let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-        return Err(Status::forbidden(BUDGETS, name, why));
+        return forbid(why, "too many pending evictions not confirmed by PDB controller");
     }
     if allowed == 0 {
         return Err(refuse(format!("The disruption budget {name} {}", why_exhausted(status))));
@@ -324,15 +334,18 @@ mod tests {
                 "status": {"observedGeneration": 1, "disruptionsAllowed": allowed, "desiredHealthy": 2, "currentHealthy": 2},
             })
         };
-        let decremented = decrement(&budget(1), "p").unwrap();
+        let decremented = decrement(Release::DEFAULT, &budget(1), "p").unwrap();
         assert_eq!(decremented["status"]["disruptionsAllowed"], 0);
         assert_eq!(decremented["status"]["conditions"][0]["reason"], "InsufficientPods");
         assert!(decremented["status"]["disruptedPods"]["p"].is_string());
-        let refused = decrement(&decremented, "q").unwrap_err();
+        let refused = decrement(Release::DEFAULT, &decremented, "q").unwrap_err();
         assert_eq!((refused.code, refused.message.as_str()), (429, REFUSED));
         assert!(refused.has_cause("DisruptionBudget"));
         let mut fresh = budget(1);
         fresh["metadata"]["generation"] = json!(2);
-        assert_eq!(decrement(&fresh, "p").unwrap_err().details.unwrap().retry_after_s, RETRY_AFTER_S);
+        assert_eq!(
+            decrement(Release::DEFAULT, &fresh, "p").unwrap_err().details.unwrap().retry_after_s,
+            RETRY_AFTER_S
+        );
     }
 }

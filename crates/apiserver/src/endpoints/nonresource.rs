@@ -87,7 +87,7 @@ async fn call_mounted(
 
 /// Whether a built-in group of this name is served.
 fn is_built_in(served: &Catalog, group: &str) -> bool {
-    Catalog::builtin().group(group).is_some() && served.group(group).is_some()
+    Catalog::of(served.release()).group(group).is_some() && served.group(group).is_some()
 }
 
 /// The paths listed by `/`.

@@ -72,13 +72,11 @@ impl Patch {
         pointers.any(|pointer| POINTER.starts_with(pointer) || pointer.starts_with(POINTER))
     }
 
-    fn apply(&self, type_name: &str, value: &mut Value) -> Result<(), Status> {
+    fn apply(&self, schema: &Schema, type_name: &str, value: &mut Value) -> Result<(), Status> {
         match self {
             Patch::Json(operations) => patch::json_patch(value, operations),
             Patch::Merge(changes) => patch::merge_patch(value, changes),
-            Patch::Strategic(changes) => {
-                patch::strategic(Schema::builtin(), type_name, value, changes.clone())
-            }
+            Patch::Strategic(changes) => patch::strategic(schema, type_name, value, changes.clone()),
         }
         .map_err(|error| error.to_status())
     }
@@ -127,11 +125,11 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
     let validation = options.field_validation;
     let name = call.name.clone();
     let mut edit = |current: &Value| {
-        let type_name = expected.type_name();
+        let (schema, type_name) = (expected.schema(), expected.type_name());
         let whole = || {
             let mut value = render::typed(&call.resource, current);
             managed_fields::unfold(&mut value);
-            patch.apply(type_name, &mut value).map(|()| value)
+            patch.apply(schema, type_name, &mut value).map(|()| value)
         };
         let (mut value, mut fields) = (render::typed(&call.resource, current), None);
         if patch.sees_managed_fields() {
@@ -139,7 +137,7 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
         } else {
             // A client must not be able to write the text itself, so it is not in the object during the patch.
             fields = managed_fields::take(&mut value);
-            patch.apply(type_name, &mut value)?;
+            patch.apply(schema, type_name, &mut value)?;
         }
         let found = found.clone();
         body::check_patched(&expected, &mut value, current, found, validation, call.request.notes(), whole)?;
@@ -166,7 +164,7 @@ pub(super) async fn patch_scale(mut call: Call<'_>) -> Result<Response<Body>, St
     let type_name = subresource::scale_type().type_name();
     let mut edit = |current: &Value| {
         let mut scale = current.clone();
-        patch.apply(type_name, &mut scale)?;
+        patch.apply(Schema::builtin(), type_name, &mut scale)?;
         Ok(scale)
     };
     subresource::write_scale(call, options, Source::Patch, &mut edit).await

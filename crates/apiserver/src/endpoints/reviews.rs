@@ -55,7 +55,7 @@ pub(crate) async fn dispatch(
     meta::of_mut(&mut review).set_type(&resource.api_version(), &resource.kind);
     body::place(&mut review, &request.info().namespace)?;
     admit(server, resource, &request, &mut review).await?;
-    let errors = validate::create(resource, &review);
+    let errors = validate::create_with(server.config().feature_gates.gates(), resource, &review);
     if !errors.is_empty() {
         // As upstream, the error names no kind.
         return Err(Status::invalid(GroupKind::new(&resource.group, ""), "", &errors));

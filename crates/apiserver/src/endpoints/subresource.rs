@@ -101,7 +101,7 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
     let bindings = kinds::find("", "v1", "bindings").ok_or_else(Status::no_such_resource)?;
-    let errors = validate::create(bindings, &binding);
+    let errors = validate::create_with(call.server.config().feature_gates.gates(), bindings, &binding);
     if !errors.is_empty() {
         return Err(Status::unforeseen(aggregate(&errors)));
     }

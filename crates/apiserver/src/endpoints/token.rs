@@ -31,7 +31,8 @@ const POD_VALID_S_EXTENDED: i64 = 365 * 24 * 3_600;
 pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
-    let expected = Expected::named("authentication.k8s.io/v1", "TokenRequest", TYPE_NAME);
+    let release = call.server.config().feature_gates.releases().emulated;
+    let expected = Expected::named("authentication.k8s.io/v1", "TokenRequest", TYPE_NAME).in_release(release);
     let mut sent =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut sent, &call.namespace)?;
@@ -69,6 +70,13 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     }
     let spec = TokenRequest::of(&sent).spec();
     let mut valid_s = spec.expiration_seconds().unwrap_or_default();
+    // Only tokens for webhooks have attestations, and their gate is off.
+    if !spec.attestations().is_empty() {
+        let why = "attestations may only be specified with a webhook bound object reference";
+        let error =
+            FieldError::invalid(&Path::new("spec.attestations"), spec.attestations().json().clone(), why);
+        return Err(Status::invalid(KIND, "", &[error]));
+    }
     check_validity(valid_s)?;
     let bound = bound(&call, spec.bound_object_ref()).await?;
 

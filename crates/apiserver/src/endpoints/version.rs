@@ -3,19 +3,19 @@
 //! Not here: the numbers (`apimachinery::version`).
 
 use apiconfig::Releases;
-use apimachinery::version::{MAJOR, MINOR, git_version};
+use apimachinery::version::MAJOR;
 use serde_json::json;
 
 /// The `version.Info` object.
 pub(crate) fn info(releases: Releases) -> serde_json::Value {
     json!({
         "major": MAJOR.to_string(),
-        "minor": MINOR.to_string(),
+        "minor": releases.binary().0.to_string(),
         "emulationMajor": MAJOR.to_string(),
         "emulationMinor": releases.emulated.0.to_string(),
         "minCompatibilityMajor": MAJOR.to_string(),
         "minCompatibilityMinor": releases.min_compatible.0.to_string(),
-        "gitVersion": format!("{}+binnacle-{}", git_version(), env!("CARGO_PKG_VERSION")),
+        "gitVersion": format!("v{}.0+binnacle-{}", releases.binary(), env!("CARGO_PKG_VERSION")),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",

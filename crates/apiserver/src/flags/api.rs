@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use apiconfig::{Config, ConfigError, FeatureGates, RuntimeConfig};
+use apimachinery::kinds::Catalog;
 use registry::strategy::addresses::HOST_BITS_MAX;
 
 use super::emulation::EmulationFlags;
@@ -57,8 +58,8 @@ impl ApiFlags {
     /// `config` with the settings of these flags.
     pub(super) fn apply(self, config: Config, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
         let runtime_config = switches("runtime-config", &self.runtime_config, Some(true))?;
-        let releases = self.emulation.releases()?;
-        let runtime_config = RuntimeConfig::new(&runtime_config, warnings)
+        let releases = self.emulation.releases(warnings)?;
+        let runtime_config = RuntimeConfig::of(Catalog::of(releases.emulated), &runtime_config, warnings)
             .and_then(|given| given.emulating(releases.emulated, self.emulation.forward_compatibility()));
         let (low, high) = port_range(&self.service_node_port_range)?;
         let node_port = Some(self.kubernetes_service_node_port).filter(|port| *port != 0);

@@ -1,4 +1,4 @@
-//! Flags that make the server behave like an older release of Kubernetes.
+//! Flags that make the server behave like another release of Kubernetes.
 
 use apiconfig::{ConfigError, ForwardCompatibility, Releases};
 use apimachinery::version::{Release, ReleaseError};
@@ -7,8 +7,8 @@ use super::{GoBool, invalid};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct EmulationFlags {
-    /// The release of Kubernetes whose kinds, feature gates and rules are served, from 1.34 on: 1.34 or kube=1.34
-    /// [default: BINNACLE_EMULATED_VERSION, else the newest]
+    /// The release of Kubernetes whose kinds, feature gates and rules are served, from 1.34 to 1.37: 1.34 or kube=1.34
+    /// [default: BINNACLE_EMULATED_VERSION, else 1.36]
     #[arg(long, value_delimiter = ',', env = "BINNACLE_EMULATED_VERSION", hide_env = true)]
     emulated_version: Vec<String>,
     /// New CEL expressions may use only what this release has [default: the one before the emulated release]
@@ -23,13 +23,20 @@ pub(super) struct EmulationFlags {
 }
 
 impl EmulationFlags {
-    pub(super) fn releases(&self) -> Result<Releases, ConfigError> {
+    pub(super) fn releases(&self, warnings: &mut Vec<String>) -> Result<Releases, ConfigError> {
         let emulated = release("emulated-version", &self.emulated_version, Release::emulated)?;
         let releases = emulated.map(Releases::emulating).unwrap_or_default();
         let read = |text: &str| {
             text.parse::<Release>()?.between(Release::OLDEST_EMULATED.previous(), releases.emulated)
         };
         let given = release("min-compatibility-version", &self.min_compatibility_version, read)?;
+        if given == Some(Release::NEWEST) {
+            warnings.push(format!(
+                "--min-compatibility-version={} is not honoured: CEL's `includes` and fractional ranges of device \
+                 capacities are missing",
+                Release::NEWEST
+            ));
+        }
         Ok(Releases { min_compatible: given.unwrap_or(releases.min_compatible), ..releases })
     }
 

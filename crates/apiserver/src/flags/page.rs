@@ -53,17 +53,17 @@ fn gates() -> String {
     let mut text = "## Feature gates
 
 A gate that is off removes its fields from objects that are written, unless the stored object has them already. Gates that
-Kubernetes has locked in every release that can be [emulated](compatibility.md#older-releases-of-kubernetes) keep their value, and
+Kubernetes has locked in every release that can be [emulated](compatibility.md#other-releases-of-kubernetes) keep their value, and
 gates that only other components read change nothing; neither kind is listed.
 
 | gate | default in Kubernetes | default here | honoured |
 |---|---|---|---|
 "
     .to_owned();
-    let releases = (Release::OLDEST_EMULATED.0..=Release::DEFAULT.0).map(Release);
+    let releases = (Release::OLDEST_EMULATED.0..=Release::NEWEST.0).map(Release);
     let tables: Vec<(Release, Vec<Gate>)> =
         releases.map(|each| (each, feature_gates::all(each).collect())).collect();
-    for (index, gate) in feature_gates::all(Release::DEFAULT).enumerate() {
+    for (index, gate) in feature_gates::all(Release::NEWEST).enumerate() {
         // The value in the newest release, and since when it holds.
         let since = |value: fn(&Gate) -> bool| {
             let same = tables.iter().rev().take_while(|(_, gates)| value(&gates[index]) == value(&gate));
@@ -77,8 +77,11 @@ gates that only other components read change nothing; neither kind is listed.
             _ if gate.is_locked && locked.is_empty() => continue,
             Support::Switch if gate.is_locked => format!("both values; locked{locked}"),
             Support::Switch => "both values".to_owned(),
+            Support::Fields if gate.default => {
+                "both values; before its default, true only stores the fields".to_owned()
+            }
             Support::Fields => "false; true only stores the fields".to_owned(),
-            Support::Fixed => format!("{} only", gate.default),
+            Support::Fixed => "the default here only".to_owned(),
             Support::Other => continue,
         };
         let upstream = format!("{}{}", gate.upstream_default, since(|gate| gate.upstream_default));

@@ -35,7 +35,7 @@ pub(super) enum Mode {
     AlwaysAllow,
     AlwaysDeny,
     Abac(ReloadingFile<Policies>),
-    Node(Nodes),
+    Node(Arc<Nodes>),
     Rbac(Arc<Index>),
     Webhook(Box<Webhook>),
 }
@@ -47,7 +47,11 @@ pub(super) fn read(
     nodes: &Arc<Graph>,
 ) -> Result<ReloadingFile<Vec<Mode>>, ModeError> {
     let proxy = config.egress.control_plane.clone();
-    let (config, index, nodes) = (config.authorization.clone(), index.clone(), nodes.clone());
+    let (config, index, nodes) = (
+        config.authorization.clone(),
+        index.clone(),
+        Arc::new(Nodes::new(nodes.clone(), config.feature_gates.gates())),
+    );
     let files = config.file.iter().cloned().collect();
     let read_modes = move || -> Result<Vec<Mode>, ModeError> {
         let Some(file) = &config.file else {
@@ -75,12 +79,12 @@ impl Mode {
         mode: AuthorizationMode,
         config: &AuthorizationConfig,
         index: &Arc<Index>,
-        nodes: &Arc<Graph>,
+        nodes: &Arc<Nodes>,
     ) -> Result<Mode, ModeError> {
         Ok(match mode {
             AuthorizationMode::AlwaysAllow => Mode::AlwaysAllow,
             AuthorizationMode::AlwaysDeny => Mode::AlwaysDeny,
-            AuthorizationMode::Node => Mode::Node(Nodes::new(nodes.clone())),
+            AuthorizationMode::Node => Mode::Node(nodes.clone()),
             AuthorizationMode::Rbac => Mode::Rbac(index.clone()),
             AuthorizationMode::Abac => {
                 let path = config.policy_file.clone();

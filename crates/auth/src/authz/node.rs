@@ -10,11 +10,13 @@ mod graph;
 
 use std::sync::Arc;
 
+use apimachinery::gates::Gates;
 use apimachinery::selector::FieldSelector;
 use apirequest::User;
 use storage::resources::{
-    CONFIG_MAPS, CSI_NODES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS,
-    RESOURCE_CLAIMS, RESOURCE_SLICES, ResourceId, SECRETS, SERVICE_ACCOUNTS, VOLUME_ATTACHMENTS,
+    CONFIG_MAPS, CSI_NODES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
+    POD_CERTIFICATE_REQUESTS, PODS, RESOURCE_CLAIMS, RESOURCE_SLICES, ResourceId, SECRETS, SERVICE_ACCOUNTS,
+    VOLUME_ATTACHMENTS,
 };
 
 use super::rules::Rule;
@@ -32,6 +34,8 @@ const OWN_VERBS: &[&str] = &["get", "create", "update", "patch", "delete"];
 pub(super) struct Nodes {
     graph: Arc<Graph>,
     rules: Vec<Rule>,
+    /// The release has PodCertificateRequests and the status of CSINodes.
+    is_since_37: bool,
 }
 
 /// The node of a kubelet; `None` for other users.
@@ -45,8 +49,8 @@ fn refuse(why: impl Into<String>) -> Decision {
 }
 
 impl Nodes {
-    pub(super) fn new(graph: Arc<Graph>) -> Nodes {
-        Nodes { graph, rules: policy::rules_of("system:node") }
+    pub(super) fn new(graph: Arc<Graph>, gates: &Gates) -> Nodes {
+        Nodes { graph, rules: policy::rules_of(gates, "system:node"), is_since_37: gates.release().0 >= 37 }
     }
 
     pub(super) fn decide(&self, attributes: &Attributes<'_>) -> Decision {
@@ -73,6 +77,10 @@ impl Nodes {
             VOLUME_ATTACHMENTS => return self.get(node, Kind::Attachment, attributes),
             SERVICE_ACCOUNTS => return self.service_account(node, attributes),
             LEASES => return lease(node, attributes),
+            CSI_NODES if self.is_since_37 && attributes.subresource == "status" => {
+                return refuse("CSINode status access requires CSIVolumeHealth feature");
+            }
+            POD_CERTIFICATE_REQUESTS if self.is_since_37 => return self.pod_certificate(node, attributes),
             CSI_NODES => return csi_node(node, attributes),
             RESOURCE_SLICES => return self.slice(node, attributes),
             NODES => return own_node(node, attributes),
@@ -115,6 +123,22 @@ impl Nodes {
         match self.graph.uses(node, kind, attributes.namespace, attributes.name) {
             true => Decision::Allow(String::new()),
             false => refuse(format!("no relationship found between node '{node}' and this object")),
+        }
+    }
+
+    fn pod_certificate(&self, node: &str, attributes: &Attributes<'_>) -> Decision {
+        match attributes.verb {
+            _ if !attributes.subresource.is_empty() => {
+                refuse("nodes may not access the status subresource of PodCertificateRequests")
+            }
+            // NodeRestriction checks that the pod belongs to the node.
+            "create" => Decision::Allow(String::new()),
+            "get" => self.related(node, Kind::PodCertificate, attributes),
+            "list" | "watch" if selects(attributes, "spec.nodeName", node) => Decision::Allow(String::new()),
+            "list" | "watch" => {
+                refuse("can only list/watch podcertificaterequests with nodeName field selector")
+            }
+            verb => refuse(format!("nodes may not {verb} podcertificaterequests")),
         }
     }
 

@@ -4,10 +4,11 @@
 //! is the core group; `read` and `write` stand for the usual verbs. `+view` behind a role's name is the label that
 //! makes `view` aggregate it; `<view` says that the role aggregates what carries that label. `policy/bindings.txt`
 //! names role and subjects. Facts: plugin/pkg/auth/authorizer/rbac/bootstrappolicy of 1.36. Roles named `binnacle:` are
-//! ours. A line that ends with `if GATE` needs that feature gate.
+//! ours. A line that ends with `if GATE` needs that feature gate, one with `if 1.37` that release.
 //! Not here: writing them to the store (`crates/apiserver`).
 
 use apimachinery::gates::Gates;
+use apimachinery::version::Release;
 use apimachinery::views::ViewMut;
 use apimachinery::views::rbacv1::{ClusterRoleMut, RoleBindingMut};
 use apimachinery::{Value, meta};
@@ -31,12 +32,18 @@ pub struct PolicyObject {
     pub value: Value,
 }
 
+/// The line without its condition, if that holds.
+fn enabled(gates: &Gates, line: &'static str) -> Option<&'static str> {
+    let Some((line, condition)) = line.split_once(" if ") else { return Some(line) };
+    let holds = condition
+        .parse::<Release>()
+        .map_or_else(|_| gates.is_on(condition), |first| gates.release() >= first);
+    holds.then_some(line)
+}
+
 /// Roles first, then bindings.
 pub fn objects(gates: &Gates) -> Vec<PolicyObject> {
-    let enabled = |line: &'static str| match line.split_once(" if ") {
-        Some((line, gate)) => gates.is_on(gate).then_some(line),
-        None => Some(line),
-    };
+    let enabled = |line| enabled(gates, line);
     let mut objects = Vec::new();
     let mut lines = ROLES_TEXT.lines().filter(|line| !line.trim().is_empty()).peekable();
     while let Some(head) = lines.next() {
@@ -52,12 +59,12 @@ pub fn objects(gates: &Gates) -> Vec<PolicyObject> {
 }
 
 /// The rules of one default role.
-pub(super) fn rules_of(name: &str) -> Vec<Rule> {
+pub(super) fn rules_of(gates: &Gates, name: &str) -> Vec<Rule> {
     let mut lines =
         ROLES_TEXT.lines().skip_while(|line| line.split_whitespace().next() != Some(name)).skip(1);
     let mut rules = Vec::new();
     while let Some(line) = lines.next().filter(|line| line.starts_with("  ")) {
-        rules.push(rule(line));
+        rules.extend(enabled(gates, line).map(rule));
     }
     rules
 }
@@ -177,7 +184,7 @@ mod tests {
 
     #[test]
     fn every_binding_names_a_role_that_exists_and_nothing_is_empty() {
-        let objects = objects(&Gates::default());
+        let objects = objects(&Gates::default().in_release(Release::NEWEST));
         for object in &objects {
             if object.plural.ends_with("bindings") {
                 let role = object.value["roleRef"]["name"].as_str().unwrap();

@@ -92,7 +92,7 @@ pub(super) fn namespace() -> Type {
 
 /// Objects of a built-in type, such as `apps.v1.Deployment`.
 pub fn builtin(type_name: &str) -> Option<Arc<Declared>> {
-    Schema::builtin().type_(type_name)?;
+    Schema::with_type(type_name).type_(type_name)?;
     match of_builtin(type_name, &mut Vec::new()) {
         Type::Object(declared) => Some(declared),
         _ => None,
@@ -101,7 +101,7 @@ pub fn builtin(type_name: &str) -> Option<Arc<Declared>> {
 
 /// `around` contains the enclosing types. A recursive type becomes `dyn`.
 fn of_builtin(type_name: &str, around: &mut Vec<String>) -> Type {
-    let Some(type_) = Schema::builtin().type_(type_name) else { return Type::Dyn };
+    let Some(type_) = Schema::with_type(type_name).type_(type_name) else { return Type::Dyn };
     if around.iter().any(|outer| outer == type_name) {
         return Type::Dyn;
     }

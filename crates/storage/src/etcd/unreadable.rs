@@ -38,7 +38,7 @@ pub fn decode(key: &[u8], builtin: Option<&Resource>, stored: &Stored) -> Result
     }
     // A field of another type reads as absent, which would lift a restriction. Such objects are few.
     if let Some(resource) = builtin.filter(|resource| resource.options().configures_admission) {
-        json::prune(Schema::builtin(), resource.type_name, &mut record.decode())
+        json::prune(Schema::union(), resource.type_name, &mut record.decode())
             .map_err(|error| corrupt(&error))?;
     }
     Ok(record)

@@ -43,6 +43,10 @@ pub(super) async fn check(attributes: &Attributes<'_>, pod: Pod<'_>, audience: &
     let user = &attributes.caller.name;
     let why = match attributes.environment.authorize(&asked).await {
         Decision::Allow(_) => return Ok(()),
+        Decision::Deny(_) | Decision::NoOpinion(_) if attributes.is_since(37) => {
+            let why = format!("{user} is not authorized to request tokens for audience {quoted}");
+            return Err(attributes.forbidden(why));
+        }
         Decision::Deny(_) | Decision::NoOpinion(_) => {
             format!("{user} is not authorized to request tokens for this audience")
         }

@@ -58,6 +58,7 @@ const ROWS: &[Row] = &[
             (27, |pod| sysctls(pod, 6)),
             (29, |pod| sysctls(pod, 10)),
             (32, |pod| sysctls(pod, 12)),
+            (37, |pod| sysctls(pod, 14)),
         ],
     ),
     baseline("windowsHostProcess", &[(0, host_process)]),
@@ -388,6 +389,8 @@ const SYSCTLS: &[&str] = &[
     "net.ipv4.tcp_keepalive_probes",
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
+    "net.ipv4.tcp_slow_start_after_idle",
+    "net.ipv4.tcp_notsent_lowat",
 ];
 
 fn sysctls(pod: PodTemplateSpec<'_>, allowed: usize) -> Option<Violation> {

@@ -29,6 +29,7 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyStrategy {
         &[NAME, integer("Mutations", "The number of mutations of the policy."), printing::PARAM_KIND, AGE];
 
     fn validate(policy: MutatingAdmissionPolicyAt<'_>, _old: Option<MutatingAdmissionPolicy<'_>>) {
+        super::unreserved_name(policy.metadata());
         let spec = policy.spec();
         spec.failure_policy().one_of_even_empty(FAILURE_POLICIES);
         policy_parts::param_kind(spec.param_kind());
@@ -71,6 +72,7 @@ impl<'a> Strategy<'a> for MutatingAdmissionPolicyBindingStrategy {
         binding: MutatingAdmissionPolicyBindingAt<'_>,
         _old: Option<MutatingAdmissionPolicyBinding<'_>>,
     ) {
+        super::unreserved_name(binding.metadata());
         let spec = binding.spec();
         spec.policy_name().require_format(names::dns1123_subdomain);
         policy_parts::param_ref(spec.param_ref());

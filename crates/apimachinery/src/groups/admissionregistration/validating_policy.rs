@@ -38,6 +38,7 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyStrategy {
     ];
 
     fn validate(policy: ValidatingAdmissionPolicyAt<'_>, _old: Option<ValidatingAdmissionPolicy<'_>>) {
+        super::unreserved_name(policy.metadata());
         let spec = policy.spec();
         spec.failure_policy().one_of_even_empty(FAILURE_POLICIES);
         policy_parts::param_kind(spec.param_kind());
@@ -108,6 +109,7 @@ impl<'a> Strategy<'a> for ValidatingAdmissionPolicyBindingStrategy {
         binding: ValidatingAdmissionPolicyBindingAt<'_>,
         _old: Option<ValidatingAdmissionPolicyBinding<'_>>,
     ) {
+        super::unreserved_name(binding.metadata());
         let spec = binding.spec();
         spec.policy_name().require_format(names::dns1123_subdomain);
         policy_parts::param_ref(spec.param_ref());

@@ -58,6 +58,7 @@ impl<'a> Strategy<'a> for ValidatingWebhookConfigurationStrategy {
         configuration: ValidatingWebhookConfigurationAt<'_>,
         _old: Option<ValidatingWebhookConfiguration<'_>>,
     ) {
+        super::unreserved_name(configuration.metadata());
         let mut names = BTreeSet::new();
         for hook in configuration.webhooks() {
             webhook(hook, None, &mut names);
@@ -69,6 +70,7 @@ impl<'a> Strategy<'a> for ValidatingWebhookConfigurationStrategy {
 
     fn warnings(new: ValidatingWebhookConfigurationAt<'_>) {
         super::name_warning(new.metadata());
+        new.webhooks().iter().for_each(warn_of_reviews);
     }
 
     fn cells(configuration: ValidatingWebhookConfiguration<'_>, now: Now) -> Vec<Value> {
@@ -88,6 +90,7 @@ impl<'a> Strategy<'a> for MutatingWebhookConfigurationStrategy {
         configuration: MutatingWebhookConfigurationAt<'_>,
         _old: Option<MutatingWebhookConfiguration<'_>>,
     ) {
+        super::unreserved_name(configuration.metadata());
         let mut names = BTreeSet::new();
         for hook in configuration.webhooks() {
             webhook(hook.cast(), Some(&hook.reinvocation_policy()), &mut names);
@@ -98,10 +101,39 @@ impl<'a> Strategy<'a> for MutatingWebhookConfigurationStrategy {
 
     fn warnings(new: MutatingWebhookConfigurationAt<'_>) {
         super::name_warning(new.metadata());
+        new.webhooks().iter().for_each(|hook| warn_of_reviews(hook.cast()));
     }
 
     fn cells(configuration: MutatingWebhookConfiguration<'_>, now: Now) -> Vec<Value> {
         cells![configuration.metadata().name(), configuration.webhooks().len(), now.age(configuration)]
+    }
+}
+
+/// From 1.37 on, webhooks do not see reviews.
+fn warn_of_reviews(hook: ValidatingWebhookAt<'_>) {
+    const REVIEWS: &[(&str, &[&str])] = &[
+        ("authentication.k8s.io", &["selfsubjectreviews", "tokenreviews"]),
+        (
+            "authorization.k8s.io",
+            &[
+                "localsubjectaccessreviews",
+                "selfsubjectaccessreviews",
+                "selfsubjectrulesreviews",
+                "subjectaccessreviews",
+            ],
+        ),
+    ];
+    for rule in hook.rules().iter().filter(|_| hook.is_since(37)) {
+        let lists = |list: TextsAt<'_>, name: &str| {
+            list.texts().any(|each| each == name) && list.texts().all(|each| each != "*")
+        };
+        for (group, plurals) in REVIEWS.iter().filter(|(group, _)| lists(rule.api_groups(), group)) {
+            for plural in plurals.iter().filter(|plural| lists(rule.resources(), plural)) {
+                rule.warn(format!(
+                    "{plural}.{group} is excluded from admission webhooks; this rule will have no effect"
+                ));
+            }
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{Column, NAME_AND_CREATED_AT, Now};
 use crate::status::quote;
 use crate::strategy::{Context, Options, Status, Strategy, Subresource};
+use crate::structural::definition::compound_set_items;
 use crate::structural::definition::unknown_formats;
 use crate::views::apiextensionsv1::{
     CustomResourceDefinition, CustomResourceDefinitionAt, CustomResourceDefinitionMut,
@@ -60,11 +61,11 @@ impl<'a> Strategy<'a> for CustomResourceDefinitionStrategy {
     fn validate_update(_new: CustomResourceDefinitionAt<'_>, _old: CustomResourceDefinition<'_>) {}
 
     fn create_warnings(new: CustomResourceDefinitionAt<'_>) {
-        warn_of_formats(new, &Value::Null);
+        warn_of_schemas(new, &Value::Null);
     }
 
     fn update_warnings(new: CustomResourceDefinitionAt<'_>, old: CustomResourceDefinition<'_>) {
-        warn_of_formats(new, old.json());
+        warn_of_schemas(new, old.json());
     }
 
     fn cells(definition: CustomResourceDefinition<'_>, _now: Now) -> Vec<Value> {
@@ -94,9 +95,17 @@ impl Subresource<'_, Status> for CustomResourceDefinitionStrategy {
     fn validate(_new: CustomResourceDefinitionAt<'_>, _old: CustomResourceDefinition<'_>) {}
 }
 
-fn warn_of_formats(new: CustomResourceDefinitionAt<'_>, old: &Value) {
+fn warn_of_schemas(new: CustomResourceDefinitionAt<'_>, old: &Value) {
     for format in unknown_formats(new.json()).difference(&unknown_formats(old)) {
         new.warn(format!("unrecognized format {}", quote(format)));
+    }
+    if new.is_since(37) {
+        for type_ in compound_set_items(new.json()).difference(&compound_set_items(old)) {
+            new.warn(format!(
+                "x-kubernetes-list-type: set for items of type {type_:?} is not supported by server-side apply or CEL \
+                 validation rules"
+            ));
+        }
     }
 }
 

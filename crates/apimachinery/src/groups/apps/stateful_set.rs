@@ -35,6 +35,12 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     }
 ];
 
+pub(crate) const DEFAULTS_SINCE_37: &[Defaulter] =
+    defaulters![|mut rolling: RollingUpdateStatefulSetStrategyMut<'_>| {
+        rolling.partition().set_default(0);
+        rolling.max_unavailable().set_default(json!(1));
+    }];
+
 pub(crate) struct StatefulSetStrategy;
 
 impl<'a> Strategy<'a> for StatefulSetStrategy {
@@ -104,6 +110,13 @@ impl<'a> Strategy<'a> for StatefulSetStrategy {
     }
 
     fn validate_update(set: StatefulSetAt<'_>, old: StatefulSet<'_>) {
+        if set.is_since(37) {
+            let (spec, old) = (set.spec(), old.spec());
+            spec.selector().require_unchanged(old.selector());
+            spec.volume_claim_templates().require_unchanged(old.volume_claim_templates());
+            spec.service_name().require_unchanged(old.service_name());
+            return spec.pod_management_policy().require_unchanged(old.pod_management_policy());
+        }
         let fixed = |spec: StatefulSetSpec<'_>| {
             let mut fixed = spec.json().clone();
             let mut spec = StatefulSetSpecMut::of(&mut fixed);

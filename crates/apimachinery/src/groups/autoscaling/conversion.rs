@@ -129,7 +129,7 @@ fn to_v2(mut object: Value) -> Value {
 fn typed<'a, V: View<'a>>(field: &str, value: Option<Value>) -> Value {
     let (schema::Kind::Ref(type_name), Some(value)) = (V::schema_kind(), value) else { return Value::Null };
     let mut owner = json!({field: value});
-    json::prune(Schema::builtin(), type_name, &mut owner).map_or(Value::Null, |_| owner[field].take())
+    json::prune(Schema::union(), type_name, &mut owner).map_or(Value::Null, |_| owner[field].take())
 }
 
 fn to_v1(mut object: Value) -> Value {
@@ -185,7 +185,10 @@ fn older(metric: &Value, which: &str) -> Value {
 }
 
 fn older_condition(condition: HorizontalPodAutoscalerCondition<'_>) -> Value {
-    in_order(condition.json(), &["type", "status", "lastTransitionTime", "reason", "message"])
+    in_order(
+        condition.json(),
+        &["type", "status", "lastTransitionTime", "reason", "message", "observedGeneration"],
+    )
 }
 
 fn older_selector(selector: LabelSelector<'_>) -> Value {

@@ -41,8 +41,9 @@ impl<'a> Strategy<'a> for HorizontalPodAutoscalerStrategy {
     fn validate(autoscaler: HorizontalPodAutoscalerAt<'_>, _old: Option<HorizontalPodAutoscaler<'_>>) {
         let spec = autoscaler.spec();
         let (least, most) = (spec.min_replicas(), spec.max_replicas());
-        if least.number().is_some_and(|least| least < 1) {
-            least.invalid("must be greater than or equal to 1");
+        let lowest = if spec.is_since(37) { 0 } else { 1 };
+        if least.number().is_some_and(|least| least < lowest) {
+            least.invalid(format!("must be greater than or equal to {lowest}"));
         }
         match most.int() {
             0 => most.required("must be set and greater than 0"),
@@ -83,6 +84,7 @@ impl<'a> Strategy<'a> for HorizontalPodAutoscalerStrategy {
 
 impl Subresource<'_, Status> for HorizontalPodAutoscalerStrategy {
     fn validate(autoscaler: HorizontalPodAutoscalerAt<'_>, _old: HorizontalPodAutoscaler<'_>) {
+        autoscaler.status().conditions().iter().for_each(|each| each.observed_generation().not_negative());
         autoscaler.status().current_replicas().not_negative();
         autoscaler.status().desired_replicas().not_negative();
     }

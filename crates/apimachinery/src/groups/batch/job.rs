@@ -78,10 +78,12 @@ impl<'a> Strategy<'a> for JobStrategy {
 
     fn validate(job: JobAt<'_>, old: Option<Job<'_>>) {
         let (metadata, spec) = (job.metadata(), job.spec());
-        generated_selector(job, old);
+        if old.is_none() || !job.is_since(37) {
+            generated_selector(job, old);
+        }
         spec_and_selector(spec);
         // Upstream reports these errors of an update twice.
-        if old.is_some() {
+        if old.is_some() && !job.is_since(37) {
             spec_and_selector(spec);
         }
         let completions = spec.completions().int();

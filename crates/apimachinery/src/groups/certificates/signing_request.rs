@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::x509;
+use crate::checks::signer;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
-use crate::status::quote;
 use crate::strategy::{Approval, Context, Options, Status, Strategy, Subresource};
 use crate::views::certificatesv1::{
     CertificateSigningRequest, CertificateSigningRequestAt, CertificateSigningRequestCondition,
     CertificateSigningRequestMut, CertificateSigningRequestStatus, CertificateSigningRequestStatusAt,
     CertificateSigningRequestStatusMut,
 };
-use crate::views::{Cursor, Fill, ListAt, View, ViewMut};
-use crate::{Value, names, printer, time};
+use crate::views::{Fill, ListAt, View, ViewMut};
+use crate::{Value, printer, time};
 
 const USAGES: &[&str] = &[
     "any",
@@ -50,8 +50,6 @@ const APPROVED: &str = "Approved";
 const FAILED: &str = "Failed";
 /// Accepted in stored requests only.
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
-/// A domain, `/`, a namespace, `.` and a name.
-const SIGNER_NAME_LENGTH_MAX: usize = 571;
 
 pub(crate) struct CertificateSigningRequestStrategy;
 
@@ -102,7 +100,12 @@ impl<'a> Strategy<'a> for CertificateSigningRequestStrategy {
                 usage.duplicate_as(usage.text());
             }
         }
-        signer_name(&spec.signer_name());
+        match spec.signer_name().text() {
+            LEGACY_SIGNER => {
+                spec.signer_name().invalid("the legacy signerName is not allowed via this API version")
+            }
+            _ => signer::name(&spec.signer_name()),
+        }
         if spec.expiration_seconds().view().is_some_and(|validity_s| validity_s < VALIDITY_S_MIN) {
             spec.expiration_seconds()
                 .invalid("may not specify a duration less than 600 seconds (10 minutes)");
@@ -229,37 +232,6 @@ fn set_times(
         let since = times.get(&(sent.type_(), sent.status())).map_or(now.clone(), |time| (*time).to_owned());
         condition.last_update_time().set_default(&*now);
         condition.last_transition_time().set_default(since);
-    }
-}
-
-/// `example.com/signer-name`
-fn signer_name(name: &Cursor<'_>) {
-    match name.text().split_once('/').filter(|(_, path)| !path.contains('/')) {
-        _ if name.is_empty() => name.required(""),
-        _ if name.text() == LEGACY_SIGNER => {
-            name.invalid("the legacy signerName is not allowed via this API version")
-        }
-        None => {
-            name.invalid("must be a fully qualified domain and path of the form 'example.com/signer-name'")
-        }
-        Some((domain, path)) => {
-            let check = |part: &str, format: fn(&str) -> Vec<String>| {
-                if let Some(label) = part.split('.').find(|label| !format(label).is_empty()) {
-                    for why in format(label) {
-                        name.invalid_as(part, format!("validating label {}: {why}", quote(label)));
-                    }
-                }
-            };
-            if domain.len() > names::SUBDOMAIN_LENGTH_MAX {
-                name.too_long(names::SUBDOMAIN_LENGTH_MAX);
-            }
-            check(domain, names::dns1123_label);
-            if !domain.contains('.') {
-                name.invalid_as(domain, "should be a domain with at least two segments separated by dots");
-            }
-            check(path, names::dns1123_subdomain);
-            name.max_bytes(SIGNER_NAME_LENGTH_MAX);
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the PEM fields of a CertificateSigningRequest.
+//! Reads the PEM fields of requests for certificates and of bundles.
 
 use rustls_pki_types::pem::{self, PemObject, SectionKind};
 use x509_parser::certification_request::X509CertificationRequest;
@@ -65,19 +65,40 @@ pub(super) enum CertificatesError {
     Malformed,
 }
 
-/// `encoded` must be base64 of PEM that contains only certificates. Text that is no complete block is ignored.
+pub(super) const CERTIFICATE: &str = "CERTIFICATE";
+
+pub(super) struct Block<'a> {
+    pub(super) label: &'a str,
+    pub(super) has_headers: bool,
+    pub(super) der: Vec<u8>,
+}
+
+impl Block<'_> {
+    /// `None` unless the block has exactly one.
+    pub(super) fn certificate(&self) -> Option<X509Certificate<'_>> {
+        X509Certificate::from_der(&self.der).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, found)| found)
+    }
+}
+
+/// Text that is no complete block is ignored.
+pub(super) fn blocks(pem: &str) -> impl Iterator<Item = Block<'_>> {
+    pem.split("-----BEGIN ").skip(1).filter_map(|block| {
+        let (label, rest) = block.split_once("-----")?;
+        let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
+        let data: String =
+            body.lines().filter(|line| !line.contains(':')).flat_map(str::split_whitespace).collect();
+        Some(Block { label, has_headers: body.contains(':'), der: STANDARD.decode(data).ok()? })
+    })
+}
+
+/// `encoded` must be base64 of PEM that contains only certificates.
 pub(super) fn check_certificates(encoded: &str) -> Result<(), CertificatesError> {
     let pem = STANDARD.decode(encoded).map_err(ReadError::from)?;
     let mut found = Err(ReadError::NoCertificate.into());
-    for block in String::from_utf8_lossy(&pem).split("-----BEGIN ").skip(1) {
-        let Some((label, rest)) = block.split_once("-----") else { continue };
-        let Some((body, _)) = rest.split_once(&format!("-----END {label}-----")) else { continue };
-        let data: String =
-            body.lines().filter(|line| !line.contains(':')).flat_map(str::split_whitespace).collect();
-        let Ok(der) = STANDARD.decode(data) else { continue };
-        if label != "CERTIFICATE" {
+    for Block { label, has_headers, der } in blocks(&String::from_utf8_lossy(&pem)) {
+        if label != CERTIFICATE {
             return Err(CertificatesError::OtherBlock(label.to_owned()));
-        } else if body.contains(':') {
+        } else if has_headers {
             return Err(CertificatesError::Headers);
         } else if der.is_empty() {
             return Err(CertificatesError::EmptyBlock);

@@ -1,5 +1,7 @@
 //! Binding: the assignment of a pod to a node. It is not stored.
 
+use crate::checks::labels;
+use crate::names;
 use crate::strategy::Strategy;
 use crate::views::corev1::{Binding, BindingAt};
 
@@ -15,6 +17,13 @@ impl<'a> Strategy<'a> for BindingStrategy {
             kind.unsupported(&["Node", "<empty>"]);
         }
         target.name().require("");
+        if binding.is_since(37) {
+            if matches!(kind.text(), "" | "Node") {
+                target.name().format(names::dns1123_subdomain);
+            }
+            labels::annotations(binding.metadata().annotations());
+            labels::labels(binding.metadata().labels());
+        }
     }
 
     fn validate_update(_new: BindingAt<'_>, _old: Binding<'_>) {}

@@ -83,7 +83,11 @@ impl<'a> Strategy<'a> for NodeStrategy {
             spec.pod_cidrs().forbidden(why("podCIDR"));
         }
         if !old.provider_id().is_empty() && spec.provider_id().differs_from(old.provider_id()) {
-            spec.provider_id().forbidden(why("providerID"));
+            match (node.is_since(37), spec.provider_id()) {
+                (true, id) if id.is_empty() => id.invalid_as(Value::Null, "field cannot be cleared once set"),
+                (true, id) => id.invalid_as(Value::Null, "field cannot be modified once set"),
+                (false, id) => id.forbidden(why("providerID")),
+            }
         }
         if spec.external_id().differs_from(old.external_id()) {
             spec.external_id().forbidden("may not be updated");

@@ -29,9 +29,10 @@ use crate::groups::core::shown;
 use crate::printer::{Column, Now};
 use crate::status::quote;
 use crate::strategy::{
-    Context, EphemeralContainers, MetadataField, Options, Resize, Status, Strategy, Subresource,
+    Context, EphemeralContainers, MetadataField, Options, Part, Resize, Status, Strategy, Subresource,
     UpdateWarnings,
 };
+use crate::version::Release;
 use crate::views::corev1::{Pod, PodAt, PodMut, PodStatusMut, ScopedResourceSelectorRequirement};
 use crate::views::{Fill, View, ViewMut};
 
@@ -42,6 +43,7 @@ const GRACE_PERIOD_S: i64 = 30;
 /// Ten years: longer than any real grace period, and small enough to avoid overflows.
 const GRACE_PERIOD_S_MAX: i64 = 10 * 365 * 86_400;
 pub(super) const DEFAULTS: &[Defaulter] = defaults::DEFAULTS;
+pub(crate) const DEFAULTS_SINCE_37: &[Defaulter] = defaults::DEFAULTS_SINCE_37;
 
 pub(crate) struct PodStrategy;
 
@@ -66,6 +68,12 @@ impl<'a> Strategy<'a> for PodStrategy {
 
     fn prepare_create(pod: PodMut<'_>, context: &Context<'_>) {
         prepare::create(pod, context.now_s);
+    }
+
+    fn complete(release: Release, part: Part, pod: PodMut<'_>, old: Option<Pod<'_>>) {
+        if release >= Release(37) {
+            prepare::since_37(part, pod, old);
+        }
     }
 
     fn validate(pod: PodAt<'_>, old: Option<Pod<'_>>) {

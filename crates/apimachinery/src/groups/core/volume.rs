@@ -126,7 +126,7 @@ pub(super) fn one_source(volume: VolumeAt<'_>, pod_name: Option<&str>) {
         }
     });
     source.member(volume.image(), |image| {
-        if pod_name.is_some() {
+        if pod_name.is_some() || image.is_since(37) {
             image.reference().require("");
         }
         image.pull_policy().require_one_of(&["Always", "IfNotPresent", "Never"]);

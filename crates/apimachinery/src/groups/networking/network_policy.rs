@@ -89,7 +89,10 @@ fn port(port: NetworkPolicyPortAt<'_>) {
         Value::String(_) => end.invalid("may not be specified when `port` is non-numeric"),
         _ => {
             if end.int() < first.int() {
-                end.invalid_as(first.int(), "must be greater than or equal to `port`");
+                end.invalid_as(
+                    if end.is_since(37) { end.int() } else { first.int() },
+                    "must be greater than or equal to `port`",
+                );
             }
             end.between(1, 65_535);
         }

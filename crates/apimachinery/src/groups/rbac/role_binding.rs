@@ -43,7 +43,8 @@ impl<'a> Strategy<'a> for RoleBindingStrategy {
         let role = binding.role_ref();
         if role.json() != old.role_ref().json() {
             let (group, kind, name) = (role.api_group().json(), role.kind().json(), role.name().json());
-            role.invalid_as(json!({"APIGroup": group, "Kind": kind, "Name": name}), "cannot change roleRef");
+            let why = if role.is_since(37) { "field is immutable" } else { "cannot change roleRef" };
+            role.invalid_as(json!({"APIGroup": group, "Kind": kind, "Name": name}), why);
         }
     }
 

@@ -54,19 +54,35 @@ fn valid_range(range: CapacityRequestPolicyRangeAt<'_>, default: Quantity, whole
     let [min, max, step] = [range.min().quantity(), range.max().quantity(), range.step().quantity()];
     let Some(min) = min else { return range.min().required("required when validRange is defined") };
     refuse(min > whole, range.min(), min, format!("min is larger than capacity value: {whole}"));
-    refuse(default < min, range.min(), default, format!("default is less than min: {min}"));
+    // The error names a field that the range does not have.
+    let of_default = |bound| if range.is_since(37) { range.child("default").typed() } else { bound };
+    refuse(default < min, of_default(range.min()), default, format!("default is less than min: {min}"));
     if let Some(max) = max {
         refuse(min > max, range.max(), min, format!("min is larger than max: {max}"));
         refuse(max > whole, range.max(), max, format!("max is larger than capacity value: {whole}"));
-        refuse(default > max, range.max(), default, format!("default is more than max: {max}"));
+        refuse(default > max, of_default(range.max()), default, format!("default is more than max: {max}"));
     }
     let Some(step) = step else { return };
+    if range.is_since(37) && step <= Quantity::ZERO {
+        return refuse(true, range.step(), step, "must be greater than zero".to_owned());
+    }
     refuse(
         min + step > whole,
         range.step(),
         step,
         format!("one step {} is larger than capacity value: {whole}", min + step),
     );
+    if range.is_since(37) {
+        let errors_before = range.error_count();
+        for (name, value) in [("default", Some(default)), ("min", Some(min)), ("max", max)] {
+            if let Some(value) = value.filter(|value| *value < Quantity::ZERO) {
+                range.child(name).invalid_as(value.to_string(), "must be greater than or equal to 0");
+            }
+        }
+        if range.error_count() > errors_before {
+            return;
+        }
+    }
     for value in [Some(default), max].into_iter().flatten() {
         // No value is a multiple of a step of zero.
         let rest = value.to_units().wrapping_sub(min.to_units()).checked_rem(step.to_units());

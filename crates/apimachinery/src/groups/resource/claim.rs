@@ -212,7 +212,7 @@ fn selection(class: &Cursor<'_>, cel: ListAt<'_, DeviceSelector<'_>>, mode: &Cur
     }
 }
 
-fn tolerations(tolerations: ListAt<'_, DeviceToleration<'_>>) {
+pub(super) fn tolerations(tolerations: ListAt<'_, DeviceToleration<'_>>) {
     for toleration in tolerations {
         toleration.key().format(names::qualified_name);
         let (operator, value) = (toleration.operator(), toleration.value());

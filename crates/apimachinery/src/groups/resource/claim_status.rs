@@ -100,6 +100,9 @@ fn allocation(allocation: AllocationResultAt<'_>, requests: List<'_, DeviceReque
         claim::reference(&result.request(), requests);
         identity(&result.driver(), &result.pool(), &result.device(), &result.share_id());
         parts::binding_conditions(result.binding_conditions(), result.binding_failure_conditions());
+        if result.is_since(37) {
+            claim::tolerations(result.tolerations());
+        }
     });
     // Those of the class and those of the claim.
     list(devices.config(), 2 * CONFIGURATIONS_MAX, |one| {

@@ -9,8 +9,8 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, Options, PrefixCheck, Strategy, UpdateWarnings};
 use crate::views::corev1::NodeSelectorAt;
 use crate::views::resourcev1::{
-    Counter, DeviceAt, NodeAllocatableResourceMappingMut, ResourceSlice, ResourceSliceAt, ResourceSliceMut,
-    ResourceSliceSpecAt,
+    Counter, DeviceAt, DeviceTaintAt, NodeAllocatableResourceMappingMut, ResourceSlice, ResourceSliceAt,
+    ResourceSliceMut, ResourceSliceSpecAt,
 };
 use crate::views::{At, Cursor, Fill, MapAt};
 use crate::{Value, names, time};
@@ -134,6 +134,12 @@ fn date_taints(mut slice: ResourceSliceMut<'_>, now_s: i64) {
     }
 }
 
+pub(super) fn taint(taint: DeviceTaintAt<'_>) {
+    taint.key().format_even_empty(names::qualified_name);
+    taint.value().format(names::label_value);
+    taint.effect().require_one_of(TAINT_EFFECTS);
+}
+
 fn nodes_of_slice(spec: ResourceSliceSpecAt<'_>) {
     const ONE: &str =
         "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
@@ -227,11 +233,7 @@ fn device(device: DeviceAt<'_>, per_device: bool) {
         let value = value.reported_at(&capacities.key(&key));
         capacity::request_policy(value, device.allow_multiple_allocations().is_true());
     }
-    list(device.taints(), TAINTS_MAX, |taint| {
-        taint.key().format_even_empty(names::qualified_name);
-        taint.value().format(names::label_value);
-        taint.effect().require_one_of(TAINT_EFFECTS);
-    });
+    list(device.taints(), TAINTS_MAX, taint);
     let consumed = device.consumes_counters();
     set(
         consumed,

@@ -10,7 +10,14 @@ use crate::views::storagev1::{CSIDriver, CSIDriverAt, CSIDriverSpecMut};
 use crate::views::{View, ViewMut};
 use crate::{Value, printer};
 
-pub(super) const DEFAULTS: &[Defaulter] = defaulters![|mut spec: CSIDriverSpecMut<'_>| {
+pub(super) const DEFAULTS: &[Defaulter] = defaulters![default_spec];
+
+pub(crate) const DEFAULTS_SINCE_37: &[Defaulter] = defaulters![|mut spec: CSIDriverSpecMut<'_>| {
+    spec.prevent_pod_scheduling_if_missing().set_default(false);
+    default_spec(spec);
+}];
+
+fn default_spec(mut spec: CSIDriverSpecMut<'_>) {
     spec.attach_required().set_default(true);
     spec.fs_group_policy().set_default("ReadWriteOnceWithFSType");
     spec.pod_info_on_mount().set_default(false);
@@ -18,7 +25,7 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![|mut spec: CSIDriverSpecMu
     spec.se_linux_mount().set_default(false);
     spec.storage_capacity().set_default(false);
     default_lifecycle_modes(spec);
-}];
+}
 
 pub(crate) struct CSIDriverStrategy;
 

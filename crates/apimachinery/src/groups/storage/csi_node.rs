@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::groups::core::volume;
 use crate::printer::{AGE, Column, NAME, Now, cells, integer};
-use crate::strategy::{Options, Strategy};
+use crate::strategy::{MetadataField, Options, Status, Strategy, Subresource};
 use crate::views::View;
 use crate::views::storagev1::{CSINode, CSINodeAt};
 use crate::{Value, names};
@@ -67,5 +67,20 @@ impl<'a> Strategy<'a> for CSINodeStrategy {
 
     fn cells(node: CSINode<'_>, now: Now) -> Vec<Value> {
         cells![node.metadata().name(), node.spec().drivers().len(), now.age(node)]
+    }
+}
+
+/// From 1.37 on. The gate CSIVolumeHealth removes the only field.
+impl Subresource<'_, Status> for CSINodeStrategy {
+    const KEPT_METADATA: &'static [MetadataField] = MetadataField::OF_CLIENTS;
+
+    fn validate(node: CSINodeAt<'_>, _old: CSINode<'_>) {
+        let mut seen = BTreeSet::new();
+        for driver in node.status().storage_health() {
+            if !seen.insert(driver.name().text()) {
+                driver.duplicate_as(driver.name().text());
+            }
+            volume::driver_name(&driver.name());
+        }
     }
 }

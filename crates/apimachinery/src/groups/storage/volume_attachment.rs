@@ -73,7 +73,11 @@ impl Subresource<'_, Status> for VolumeAttachmentStrategy {
         for error in [status.attach_error(), status.detach_error()] {
             if error.message().len() > MESSAGE_BYTES_MAX {
                 // Upstream names the other limit here.
-                error.message().too_long(PARAMETERS_SIZE_BYTES_MAX);
+                error.message().too_long(if error.is_since(37) {
+                    MESSAGE_BYTES_MAX
+                } else {
+                    PARAMETERS_SIZE_BYTES_MAX
+                });
             }
             error.error_code().between(0, i64::from(i32::MAX));
         }

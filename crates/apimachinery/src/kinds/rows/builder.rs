@@ -8,6 +8,7 @@ use crate::strategy::erased::{AnyStrategy, Strategies};
 use crate::strategy::{
     Approval, EphemeralContainers, Finalize, Resize, Scalable, Status, Subresource, SubresourceName,
 };
+use crate::version::Release;
 use crate::views::View;
 
 const ALL_VERBS: Verbs = Verbs {
@@ -57,6 +58,7 @@ impl<S: AnyStrategy + 'static> Row<S> {
             type_name,
             storage_prefix: plural.into(),
             stored: None,
+            release: Release::DEFAULT,
             strategies: Strategies::new(Arc::new(strategy)),
             verbs: ALL_VERBS,
             subresources: Subresources::default(),

@@ -16,7 +16,7 @@ pub fn merge_configuration(
     live: &Value,
     config: &Value,
 ) -> Result<Value, String> {
-    let view = View { schema: Schema::builtin(), custom };
+    let view = View { schema: Schema::with_type(type_name), custom };
     let shape = view.root(type_name);
     let mut errors = Vec::new();
     validate(view, shape, config, "", &mut errors);

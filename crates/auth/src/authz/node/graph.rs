@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use apimachinery::views::View;
+use apimachinery::views::certificatesv1::PodCertificateRequest;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeSpec, Pod};
 use apimachinery::views::resourcev1::ResourceSlice;
 use apimachinery::views::storagev1::VolumeAttachment;
@@ -21,7 +22,9 @@ use storage::feed::{Change, Reader};
 use storage::item;
 use storage::object::Object;
 use storage::record::Record;
-use storage::resources::{PERSISTENT_VOLUMES, PODS, RESOURCE_SLICES, ResourceId, VOLUME_ATTACHMENTS};
+use storage::resources::{
+    PERSISTENT_VOLUMES, POD_CERTIFICATE_REQUESTS, PODS, RESOURCE_SLICES, ResourceId, VOLUME_ATTACHMENTS,
+};
 
 use crate::pod_references::{MIRROR, claim_name, config_map_names, secret_names};
 
@@ -35,6 +38,7 @@ pub(super) enum Kind {
     ResourceClaim,
     Attachment,
     Slice,
+    PodCertificate,
     Volume,
 }
 
@@ -84,6 +88,10 @@ impl Reader for Graph {
             VOLUME_ATTACHMENTS => {
                 let node = object().map(|object| VolumeAttachment::of(object).spec().node_name());
                 self.0.write().set_node_of(Kind::Attachment, item(), node);
+            }
+            POD_CERTIFICATE_REQUESTS => {
+                let node = object().map(|object| PodCertificateRequest::of(object).spec().node_name());
+                self.0.write().set_node_of(Kind::PodCertificate, item(), node);
             }
             RESOURCE_SLICES => {
                 let node = object().and_then(|object| ResourceSlice::of(object).spec().node_name());
@@ -177,7 +185,7 @@ impl State {
         }
     }
 
-    /// For attachments and slices, which name their node.
+    /// For attachments, slices and requests for certificates, which name their node.
     fn set_node_of(&mut self, kind: Kind, item: String, node: Option<&str>) {
         let uses = node
             .and_then(non_empty)

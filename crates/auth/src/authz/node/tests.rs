@@ -54,7 +54,7 @@ fn cluster() -> (Nodes, Arc<Graph>) {
         );
         put(&graph, "resource.k8s.io", "resourceslices", &format!("slice-{number}"), Some(own));
     }
-    (Nodes::new(graph.clone()), graph)
+    (Nodes::new(graph.clone(), &Gates::default()), graph)
 }
 
 /// `verb group/resource[/subresource] [namespace/]name [field selector]`; `.` is absent, `core` the core group.

@@ -9,7 +9,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::groups::core::resources;
 use crate::meta::MetaMut;
 use crate::views::corev1::{
-    ContainerMut, ContainerPortMut, EphemeralContainerMut, FileKeySelectorMut, GRPCActionMut,
+    Container, ContainerMut, ContainerPortMut, EphemeralContainerMut, FileKeySelectorMut, GRPCActionMut,
     HTTPGetActionMut, ObjectFieldSelectorMut, PodMut, PodSpecMut, PodStatusMut, PodTemplateSpecMut, ProbeMut,
 };
 use crate::views::{Fill, View, ViewMut};
@@ -23,7 +23,10 @@ const INIT_ANNOTATIONS: [&str; 4] = [
 ];
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
-    default_pod,
+    |mut pod: PodMut<'_>| {
+        default_pod(&mut pod);
+        default_pod_resources(pod.spec(), Limits::AsSent);
+    },
     |mut template: PodTemplateSpecMut<'_>| {
         if template.view().metadata().annotations().any(|(name, _)| INIT_ANNOTATIONS.contains(&name)) {
             drop_init_annotations(template.metadata());
@@ -56,13 +59,24 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     }
 ];
 
+/// The pod's own resources are completed after admission instead (prepare.rs).
+pub(super) const DEFAULTS_SINCE_37: &[Defaulter] = defaulters![|mut pod: PodMut<'_>| default_pod(&mut pod)];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Limits {
+    /// A pod without limits gets no requests
+    AsSent,
+    /// A request gets a limit if all containers have one
+    FromContainers,
+}
+
 fn drop_init_annotations(mut metadata: MetaMut<'_>) {
     for name in INIT_ANNOTATIONS {
         metadata.remove_annotation(name);
     }
 }
 
-fn default_pod(mut pod: PodMut<'_>) {
+fn default_pod(pod: &mut PodMut<'_>) {
     if pod.view().metadata().annotations().any(|(name, _)| INIT_ANNOTATIONS.contains(&name)) {
         drop_init_annotations(pod.metadata());
     }
@@ -85,11 +99,10 @@ fn default_pod(mut pod: PodMut<'_>) {
     };
     spec.containers().items().for_each(complete);
     spec.init_containers().items().for_each(complete);
-    default_pod_resources(spec);
 }
 
 /// Completes the pod's own resources from those of its containers and from its limits.
-fn default_pod_resources(mut spec: PodSpecMut<'_>) {
+pub(super) fn default_pod_resources(mut spec: PodSpecMut<'_>, mode: Limits) {
     let sent = spec.view();
     let (mut requests, mut limits) =
         (Amounts::of(sent.resources().requests()), Amounts::of(sent.resources().limits()));
@@ -105,15 +118,33 @@ fn default_pod_resources(mut spec: PodSpecMut<'_>) {
     };
     let is_unrequested = |name: &str| resources::is_huge_pages(name) && requests.get(name).is_none();
     fill(&mut limits, &amounts::of_containers(sent, Side::Limits), &is_unrequested);
-    if limits.is_empty() {
+    if limits.is_empty() && mode == Limits::AsSent {
         return;
     }
     fill(&mut requests, &amounts::of_containers(sent, Side::Requests), &|name| qos::COMPUTE.contains(&name));
-    fill(&mut requests, &limits, &|name| qos::COMPUTE.contains(&name) || resources::is_huge_pages(name));
-    spec.resources().limits().set_json(limits.to_value());
+    fill(&mut requests, &limits, &is_of_pods);
+    if mode == Limits::FromContainers {
+        let of_containers = amounts::of_containers(sent, Side::Limits);
+        for (name, request) in requests.iter() {
+            let ephemeral = sent.ephemeral_containers().iter().map(Container::from);
+            let mut all = sent.containers().iter().chain(sent.init_containers()).chain(ephemeral);
+            let is_limited = is_of_pods(name) && all.all(|one| one.resources().limits().contains_key(name));
+            if let Some(sum) = of_containers.get(name).filter(|_| is_limited && limits.get(name).is_none()) {
+                limits.set(name, if request > sum { request } else { sum });
+            }
+        }
+    }
+    if !limits.is_empty() {
+        spec.resources().limits().set_json(limits.to_value());
+    }
     if !requests.is_empty() {
         spec.resources().requests().set_json(requests.to_value());
     }
+}
+
+/// Whether a whole pod can request or limit the resource.
+pub(super) fn is_of_pods(name: &str) -> bool {
+    qos::COMPUTE.contains(&name) || resources::is_huge_pages(name)
 }
 
 /// `serviceAccount` is the old name of `serviceAccountName`: both fields get the same value.

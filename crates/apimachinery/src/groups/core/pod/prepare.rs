@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::json;
 
+use super::defaults::{Limits, default_pod_resources};
+use super::qos;
 use super::security::APP_ARMOR;
+use crate::strategy::Part;
 use crate::views::corev1::{
-    ContainerMut, PodAffinityMut, PodAffinityTermMut, PodMut, PodStatus, PodStatusMut,
+    ContainerMut, Pod, PodAffinityMut, PodAffinityTermMut, PodMut, PodStatus, PodStatusMut,
 };
 use crate::views::metav1::LabelSelectorMut;
 use crate::views::{Fill, List, View, ViewMut};
@@ -22,6 +25,35 @@ pub(super) fn create(mut pod: PodMut<'_>, now_s: i64) {
     }
     merge_label_keys(&mut pod);
     copy_app_armor_annotations(&mut pod);
+}
+
+/// Completes the pod's own resources, and keeps what clients drop that do not know it.
+pub(super) fn since_37(part: Part, mut pod: PodMut<'_>, old: Option<Pod<'_>>) {
+    let Some(old) = old else {
+        default_pod_resources(pod.spec(), Limits::FromContainers);
+        let class = qos::class_since_37(pod.view().spec());
+        pod.status().qos_class().set(class);
+        return;
+    };
+    if matches!(part, Part::Main | Part::Resize) && !pod.view().spec().resources().is_set() {
+        pod.spec().resources().copy_from(old.spec().resources());
+    }
+    if part == Part::Resize {
+        default_pod_resources(pod.spec(), Limits::FromContainers);
+    }
+    if part == Part::Status {
+        let (mut status, old) = (pod.status(), old.status());
+        if status.view().resource_claim_statuses().is_empty() {
+            status.resource_claim_statuses().copy_from(old.resource_claim_statuses());
+        }
+        if !status.view().extended_resource_claim_status().is_set() {
+            status.extended_resource_claim_status().copy_from(old.extended_resource_claim_status());
+        }
+        if status.view().node_allocatable_resource_claim_statuses().is_empty() {
+            let known = old.node_allocatable_resource_claim_statuses();
+            status.node_allocatable_resource_claim_statuses().copy_from(known);
+        }
+    }
 }
 
 /// Terms with `matchLabelKeys` or `mismatchLabelKeys` select by this pod's values of these labels.

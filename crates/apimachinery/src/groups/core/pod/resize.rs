@@ -43,7 +43,8 @@ fn take_resources<'a>(
 
 pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     let (spec, before) = (pod.spec(), old.spec());
-    if qos::class(spec.view()) != qos::reported(old) {
+    let class = if pod.is_since(37) { qos::class_since_37 } else { qos::class };
+    if class(spec.view()) != qos::reported(old) {
         spec.invalid_as(
             pod.status().qos_class().text(),
             "Pod QOS Class may not change as a result of resizing",

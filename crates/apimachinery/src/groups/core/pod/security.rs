@@ -47,7 +47,8 @@ pub(super) fn of_pod(spec: PodSpecAt<'_>) {
     context.supplemental_groups().iter().for_each(|group| id(&group));
     if spec.share_process_namespace().is_true() && spec.host_pid().is_true() {
         let why = "ShareProcessNamespace and HostPID cannot both be enabled";
-        spec.share_process_namespace().reported_in(&context).invalid(why);
+        let field = spec.share_process_namespace();
+        if spec.is_since(37) { field.invalid(why) } else { field.reported_in(&context).invalid(why) }
     }
     sysctls(spec, context.sysctls());
     context.fs_group_change_policy().one_of_if_set(&["Always", "OnRootMismatch"]);

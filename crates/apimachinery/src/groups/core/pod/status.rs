@@ -6,6 +6,7 @@ use super::{spec, update};
 use crate::checks::{go, ip};
 use crate::groups::core::shown;
 use crate::names;
+use crate::quantity::Quantity;
 use crate::views::corev1::{
     Container, ContainerRestartRule, ContainerStatus, LinuxContainerUserAt, Pod, PodAt,
     PodExtendedResourceClaimStatusAt, PodIPAt, PodResourceClaimStatus, PodSpec, ResourceStatusAt,
@@ -72,10 +73,18 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     }
     addresses(&hosts, hosts.iter().map(|host| host.cast()));
     [regular, init, ephemeral].into_iter().flatten().for_each(|one| user(one.user().linux(), spec));
+    let made = status.view().extended_resource_claim_status();
+    let extended = made.request_mappings().iter().filter(|_| pod.is_since(37)).filter_map(|mapping| {
+        let name = mapping.container_name();
+        let container = containers.get(name).or(init_containers.get(name))?;
+        let amount = container.resources().requests().get(mapping.resource_name())?.amount()?;
+        (amount != Quantity::ZERO).then(|| (name, made.resource_claim_name(), mapping.request_name()))
+    });
+    let extended: BTreeSet<_> = extended.collect();
     for (statuses, containers) in [(regular, &containers), (init, &init_containers)] {
         for one in statuses {
             for resource in one.allocated_resources_status() {
-                health(resource, containers.get(one.name().text()).copied());
+                health(resource, containers.get(one.name().text()).copied(), &extended);
             }
         }
     }
@@ -200,21 +209,36 @@ fn user(linux: LinuxContainerUserAt<'_>, spec: PodSpec<'_>) {
         return linux.forbidden("cannot be set for a windows pod");
     }
     let groups = linux.supplemental_groups();
-    for id in [linux.uid(), linux.gid()].into_iter().chain(groups.iter()) {
+    linux.uid().between(0, if linux.is_since(37) { u32::MAX.into() } else { i32::MAX.into() });
+    for id in [linux.gid()].into_iter().chain(groups.iter()) {
         id.between(0, i64::from(i32::MAX));
     }
 }
 
-/// The health of the devices that a container has for one resource or claim.
-fn health(resource: ResourceStatusAt<'_>, container: Option<Container<'_>>) {
+/// The health of the devices that a container has for one resource or claim. `extended` has the container, the claim
+/// and the request of each extended resource that a claim provides.
+fn health<'a>(
+    resource: ResourceStatusAt<'a>,
+    container: Option<Container<'a>>,
+    extended: &BTreeSet<(&'a str, &'a str, &'a str)>,
+) {
     let name = resource.name();
     match (container.map(|container| container.resources()), name.text().strip_prefix("claim:")) {
         (Some(resources), Some(claim)) => {
             let (claim, request) =
                 claim.split_once('/').map_or((claim, None), |(claim, request)| (claim, Some(request)));
-            if !resources.claims().iter().any(|one| {
+            let is_own = resources.claims().iter().any(|one| {
                 one.name() == claim && Some(one.request()).filter(|own| !own.is_empty()) == request
-            }) {
+            });
+            let is_extended = container
+                .zip(request)
+                .is_some_and(|(one, request)| extended.contains(&(one.name(), claim, request)));
+            if name.is_since(37) && !is_own && !is_extended {
+                name.invalid(
+                    "must match one of the container's resource claims as 'claim:<claimName>/<requestName>' when \
+                     container.resources.claims[*].request is set or 'claim:<claimName>' when it is empty",
+                );
+            } else if !is_own && !is_extended {
                 name.invalid(
                     "must match one of the container's resource claims in a format 'claim:<claimName>/<request>' or \
                      'claim:<claimName>' if request is empty",

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::checks::labels;
+use crate::checks::signer;
 use crate::groups::core::pod::downward_api;
 use crate::groups::core::volume;
 use crate::names;
@@ -150,7 +151,7 @@ fn trust_bundle(bundle: ClusterTrustBundleProjectionAt<'_>) {
         }
         (false, true) => {
             signer.require("must be a valid signer name");
-            signer_name(&signer);
+            signer::name(&signer);
             labels::selector(bundle.label_selector());
         }
         (false, false) => bundle.required("either name or signerName must be specified"),
@@ -160,15 +161,8 @@ fn trust_bundle(bundle: ClusterTrustBundleProjectionAt<'_>) {
 }
 
 fn pod_certificate(certificate: PodCertificateProjectionAt<'_>) {
-    signer_name(&certificate.signer_name());
-    let annotations = certificate.user_annotations();
-    for (key, _) in annotations.entries() {
-        if !key.contains('/') {
-            annotations
-                .invalid_as(key.to_lowercase(), "must be a domain-prefixed key (such as \"acme.io/foo\")");
-        }
-    }
-    labels::annotations(annotations);
+    signer::name(&certificate.signer_name());
+    signer::user_annotations(certificate.user_annotations());
     certificate.key_type().one_of_even_empty(&[
         "RSA3072",
         "RSA4096",
@@ -181,10 +175,9 @@ fn pod_certificate(certificate: PodCertificateProjectionAt<'_>) {
     if lifetime.number().is_some_and(|seconds| seconds < 3600) {
         lifetime.invalid("if provided, maxExpirationSeconds must be >= 3600");
     }
-    let domain = certificate.signer_name().text().split('/').next().unwrap_or_default();
-    let days_max = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") { 1 } else { 91 };
-    if lifetime.int() > days_max * 86_400 {
-        lifetime.invalid(format!("if provided, maxExpirationSeconds must be <= {}", days_max * 86_400));
+    let lifetime_s_max = signer::lifetime_s_max(certificate.signer_name().text());
+    if lifetime.int() > lifetime_s_max {
+        lifetime.invalid(format!("if provided, maxExpirationSeconds must be <= {lifetime_s_max}"));
     }
     let paths =
         [certificate.credential_bundle_path(), certificate.key_path(), certificate.certificate_chain_path()];
@@ -193,29 +186,4 @@ fn pod_certificate(certificate: PodCertificateProjectionAt<'_>) {
         certificate
             .required("specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
     }
-}
-
-/// `example.com/signer`
-fn signer_name(at: &Cursor<'_>) {
-    if !at.require("") {
-        return;
-    }
-    let Some((domain, path)) = at.text().split_once('/').filter(|(_, path)| !path.contains('/')) else {
-        at.invalid("must be a fully qualified domain and path of the form 'example.com/signer-name'");
-        return;
-    };
-    let check = |text: &str, form: fn(&str) -> Vec<String>| {
-        let wrong =
-            text.split('.').map(|label| (label, form(label))).find(|(_, reasons)| !reasons.is_empty());
-        for (label, why) in
-            wrong.into_iter().flat_map(|(label, all)| all.into_iter().map(move |why| (label, why)))
-        {
-            at.invalid_as(text, format!("validating label {label:?}: {why}"));
-        }
-    };
-    check(domain, names::dns1123_label);
-    if !domain.contains('.') {
-        at.invalid_as(domain, "should be a domain with at least two segments separated by dots");
-    }
-    check(path, names::dns1123_subdomain);
 }
