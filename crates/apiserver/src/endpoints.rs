@@ -187,6 +187,7 @@ impl<'a> Call<'a> {
             subresource: &self.subresource,
             manager: manager(&self.request, &options),
             applies: false,
+            is_of_collection: false,
             conversions: Default::default(),
             options,
             deadline: self.deadline(),

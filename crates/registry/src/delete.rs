@@ -64,7 +64,8 @@ impl Registry {
             };
             // If the last state cannot be converted for the response, the object is not deleted.
             self.last_seen(write, &old).await?;
-            let attributes = self.attributes(write, Operation::Delete, name, Some(old.value()));
+            let requested = if write.is_of_collection { "" } else { name };
+            let attributes = self.attributes(write, Operation::Delete, requested, Some(old.value()));
             let next = match check_preconditions(write.resource, name, old.value(), options) {
                 Ok(()) => {
                     self.admission.validate(&attributes, old.value()).await?;

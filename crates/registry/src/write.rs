@@ -33,6 +33,8 @@ pub struct Write<'a> {
     pub manager: String,
     /// Whether the value is an applied configuration that includes its field owners.
     pub applies: bool,
+    /// Whether the request names a collection. Admission then gets no name for its items.
+    pub is_of_collection: bool,
     pub conversions: Conversions,
     pub deadline: Instant,
     /// The audit record for warnings and annotations; `None` for writes without a request.
@@ -55,6 +57,7 @@ impl<'a> Write<'a> {
             options: WriteOptions::default(),
             manager: SERVER_MANAGER.to_owned(),
             applies: false,
+            is_of_collection: false,
             conversions: Conversions::default(),
             deadline: Instant::now() + SERVER_TIMEOUT,
             notes: None,

@@ -107,6 +107,7 @@ fn admit<'a>(
             manager: manager(request, &options),
             options,
             applies: false,
+            is_of_collection: false,
             conversions: Default::default(),
             deadline: request.deadline().unwrap_or_else(|| Instant::now() + ADMISSION_TIMEOUT),
             notes: Some(request.notes()),

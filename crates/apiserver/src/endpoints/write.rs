@@ -11,7 +11,7 @@ use apirequest::options::{
 use auth::authz::{Attributes, Decision};
 use futures_util::{StreamExt, stream};
 use http::{Response, StatusCode};
-use registry::{Deleted, Part, Source, Updated};
+use registry::{Deleted, Part, Source, Updated, Write};
 use storage::group_resource;
 use storage::record::Record;
 use storage::selection::Selection;
@@ -156,7 +156,7 @@ pub(super) async fn delete_collection(mut call: Call<'_>) -> Result<Response<Bod
         .list(&call.resource, &call.namespace, &selection, &consistent, call.deadline())
         .await?;
     warn_of_orphans(&call, &options);
-    let write = call.write(WriteOptions::of_delete(&options));
+    let write = Write { is_of_collection: true, ..call.write(WriteOptions::of_delete(&options)) };
     let mut deleted = Vec::with_capacity(items.len());
     let names: Vec<String> = items.iter().map(|record| name_of(record)).collect();
     for names in names.chunks(DELETES_AHEAD) {
