@@ -202,8 +202,9 @@ impl Cluster {
         self.assumed.contains_key(uid)
     }
 
-    pub(crate) fn is_counted(&self, uid: &PodUid) -> bool {
-        self.node_of_pod.contains_key(uid)
+    /// The pod as it counts on its node.
+    pub(crate) fn counted(&self, uid: &PodUid) -> Option<&Arc<Pod>> {
+        self.nodes[*self.node_of_pod.get(uid)?].pods().iter().find(|pod| pod.uid == *uid)
     }
 
     fn count(&mut self, id: NodeId, pod: Arc<Pod>) {

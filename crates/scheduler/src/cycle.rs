@@ -90,7 +90,9 @@ impl<'a> Attempt<'a> {
             return;
         }
         match self.named.take() {
-            Some(names) => {
+            Some(mut names) => {
+                // The nominated node is evaluated in any case.
+                names.insert(&self.pod.nominated_node);
                 self.filter(names.into_iter().filter_map(|name| cluster.node(name)), usize::MAX);
             }
             None => {

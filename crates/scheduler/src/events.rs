@@ -13,7 +13,8 @@ pub(crate) enum Event<'a> {
         change: NodeChange,
     },
     NodeDeleted,
-    /// A pod left the node, or released the room that was reserved for it there.
+    /// A pod left the node, or released the room that was reserved for it there. A pod whose labels or requests change
+    /// leaves in its old form.
     PodRemoved {
         pod: &'a Pod,
         node: &'a Node,

@@ -141,9 +141,9 @@ impl Node {
         self.pods_with_ports > 0
     }
 
-    /// The lowest priority among the node's pods.
-    pub(crate) fn lowest_priority(&self) -> Option<i64> {
-        self.priorities.keys().next().copied()
+    /// Whether the node has pods that this one may preempt.
+    pub(crate) fn has_victims_for(&self, pod: &Pod) -> bool {
+        pod.preempts && self.priorities.keys().next().is_some_and(|lowest| *lowest < pod.priority)
     }
 
     /// Region and zone.

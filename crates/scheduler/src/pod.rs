@@ -120,7 +120,15 @@ impl Pod {
     /// Replaces the tree by the text, which is sufficient for a placed pod.
     pub(crate) fn keep_as(&mut self, text: ObjectText) {
         let (pod, meta) = (self.view(), self.view().metadata());
-        let names = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp", "ownerReferences"];
+        let names = [
+            "name",
+            "namespace",
+            "uid",
+            "resourceVersion",
+            "generation",
+            "creationTimestamp",
+            "ownerReferences",
+        ];
         let metadata =
             names.into_iter().filter_map(|name| Some((name.to_owned(), meta.field(name)?.clone())));
         let mut object = json!({
@@ -167,6 +175,9 @@ impl Pod {
             self.claims.hash(&mut hasher);
         }
         let (spec, status) = (self.view().spec(), self.view().status());
+        if rejected_by(&["NodeDeclaredFeatures"]) {
+            spec.json().hash(&mut hasher);
+        }
         (spec.node_selector().json(), spec.affinity().json(), spec.tolerations().json()).hash(&mut hasher);
         spec.topology_spread_constraints().json().hash(&mut hasher);
         (spec.resource_claims().json(), status.resource_claim_statuses().json()).hash(&mut hasher);

@@ -100,7 +100,7 @@ impl Attempt<'_> {
 
     /// The fewest and least important pods to evict from the node.
     fn select_victims(&self, node: &Node, budgets: &[&DisruptionBudget]) -> Result<Candidate, Rejection> {
-        if node.lowest_priority().is_none_or(|lowest| lowest >= self.pod.priority) {
+        if !node.has_victims_for(self.pod) {
             return Err(Rejection::unresolvable("No preemption victims found for incoming pod"));
         }
         let mut trial = Trial {

@@ -208,10 +208,15 @@ impl Records {
 /// `None` if the pod's status says all this already.
 fn status_patch(record: &Record) -> Option<Value> {
     let pod = record.pod.view();
+    let known = pod
+        .status()
+        .conditions()
+        .iter()
+        .find(|known| (known.type_(), known.status()) == ("PodScheduled", "False"));
     let is_known = |condition: &Condition| {
-        pod.status().conditions().iter().any(|known| {
-            (known.type_(), known.status()) == ("PodScheduled", "False")
-                && (known.reason(), known.message()) == (condition.reason, condition.message.as_str())
+        known.is_some_and(|known| {
+            (known.reason(), known.message()) == (condition.reason, condition.message.as_str())
+                && known.observed_generation() == pod.metadata().generation()
         })
     };
     let mut status = Value::Null;
@@ -222,7 +227,7 @@ fn status_patch(record: &Record) -> Option<Value> {
             "reason": condition.reason,
             "message": condition.message,
             "lastProbeTime": null,
-            "lastTransitionTime": now(),
+            "lastTransitionTime": known.map_or_else(|| now().into(), |known| known.last_transition_time().json().clone()),
         });
         let mut view = corev1::PodStatusMut::of(&mut status);
         view.conditions().push(written).observed_generation().set(pod.metadata().generation());

@@ -6,12 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::quantity::Quantity;
 use apimachinery::views::{self, Map, View, corev1};
 
-/// Cpu request assumed for scoring if a container has none, in millicores.
-const DEFAULT_MILLI_CPU: i64 = 100;
-/// Memory request assumed for scoring if a container has none.
+/// Requests that are assumed for scoring if a container has none.
+const DEFAULTS: [(&str, i64); 2] = [("cpu", 100), ("memory", DEFAULT_MEMORY_BYTES)];
 const DEFAULT_MEMORY_BYTES: i64 = 200 * 1024 * 1024;
 
 type ResourceList<'a> = Map<'a, views::Quantity<'a>>;
@@ -33,19 +31,19 @@ impl Resources {
         let mut resources = Resources::default();
         for (name, quantity) in list.iter() {
             if let Some(amount) = quantity.amount() {
-                resources.set(name, amount);
+                resources.set(name, if name == "cpu" { amount.to_millis() } else { amount.to_units() });
             }
         }
         resources
     }
 
-    fn set(&mut self, name: &str, amount: Quantity) {
+    fn set(&mut self, name: &str, amount: i64) {
         match name {
-            "cpu" => self.milli_cpu = amount.to_millis(),
-            "memory" => self.memory_bytes = amount.to_units(),
-            "ephemeral-storage" => self.ephemeral_storage_bytes = amount.to_units(),
-            "pods" => self.pods = amount.to_units(),
-            _ => drop(self.scalar.insert(name.to_owned(), amount.to_units())),
+            "cpu" => self.milli_cpu = amount,
+            "memory" => self.memory_bytes = amount,
+            "ephemeral-storage" => self.ephemeral_storage_bytes = amount,
+            "pods" => self.pods = amount,
+            _ => drop(self.scalar.insert(name.to_owned(), amount)),
         }
     }
 
@@ -100,69 +98,85 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// For a pod on a node, resizes in progress count with the larger of the old and the new amounts.
-    pub(crate) fn of(pod: corev1::Pod<'_>) -> Requests {
-        let spec = pod.spec();
-        let mut needed = containers(spec, |container| Resources::from_list(container.resources().requests()));
-        needed.raise_to(&resized(pod));
-        let scored = containers(spec, |container| with_defaults(container, true, true));
-        let overhead = Resources::from_list(spec.overhead());
-        let whole = pod_level_requests(spec);
-        let scored_on_node = match whole.is_empty() {
-            true => scored.clone(),
-            false => {
-                // A default is used only for a resource that neither the pod nor any container states.
-                let stated = |name: &str| {
-                    let mut all = spec.containers().iter().chain(spec.init_containers());
-                    whole.iter().any(|(known, _)| *known == name)
-                        || all.any(|container| container.resources().requests().contains_key(name))
-                };
-                let (cpu, memory) = (!stated("cpu"), !stated("memory"));
-                replace(containers(spec, |container| with_defaults(container, cpu, memory)), &whole)
-            }
-        };
-        let with_overhead = |mut resources: Resources| {
-            resources.add(&overhead);
-            resources
-        };
-        Requests {
-            needed: with_overhead(replace(needed, &whole)),
-            scored: with_overhead(scored),
-            scored_on_node: with_overhead(scored_on_node),
+    pub(crate) fn of<'a>(pod: corev1::Pod<'a>) -> Requests {
+        let (spec, status) = (pod.spec(), pod.status());
+        let pending = status.conditions().iter().find(|condition| condition.type_() == "PodResizePending");
+        let is_infeasible = pending.is_some_and(|condition| condition.reason() == "Infeasible");
+        let statuses = status.container_statuses().iter().chain(status.init_container_statuses());
+        let mut statuses: BTreeMap<&str, _> = statuses.map(|status| (status.name(), status)).collect();
+        for container in spec.init_containers().iter().filter(|container| !is_sidecar(*container)) {
+            statuses.remove(container.name());
         }
+        let of_container = |container: corev1::Container<'a>| {
+            let status = statuses.get(container.name());
+            let reported = status.map(|status| (status.resources(), status.allocated_resources()));
+            Stated::new(container.resources(), reported, is_infeasible)
+        };
+        // These replace the requests of the containers.
+        let names_of_whole = spec.resources().requests().keys();
+        let names_of_whole: Vec<&str> = names_of_whole
+            .filter(|name| matches!(*name, "cpu" | "memory") || name.starts_with("hugepages-"))
+            .collect();
+        let reported = Some((status.resources(), status.allocated_resources()));
+        let whole = Stated::new(spec.resources(), reported, is_infeasible).largest();
+        let total = |has_default: &dyn Fn(&str) -> bool, names_of_whole: &[&str]| {
+            let defaults: Vec<_> = DEFAULTS.into_iter().filter(|(name, _)| has_default(name)).collect();
+            let mut total = containers(spec, |container| {
+                let stated = of_container(container);
+                let mut resources = stated.largest();
+                let missing = defaults.iter().filter(|(name, _)| !stated.has(name));
+                missing.for_each(|(name, amount)| resources.set(name, *amount));
+                resources
+            });
+            names_of_whole.iter().for_each(|name| total.set(name, whole.get(name)));
+            total.add(&Resources::from_list(spec.overhead()));
+            total
+        };
+        // Beside requests of the whole pod, a default is used only for a resource that nothing states.
+        let is_unstated = |name: &str| {
+            let mut all = spec.containers().iter().chain(spec.init_containers());
+            !spec.overhead().contains_key(name) && !all.any(|container| of_container(container).has(name))
+        };
+        let scored = total(&|_| true, &[]);
+        let scored_on_node =
+            if names_of_whole.is_empty() { scored.clone() } else { total(&is_unstated, &names_of_whole) };
+        Requests { needed: total(&|_| false, &names_of_whole), scored, scored_on_node }
+    }
+}
+
+/// The requests of a container or a whole pod: those of its spec, and those that its node has applied and allocated.
+/// They differ during a resize.
+struct Stated<'a>([Option<ResourceList<'a>>; 3]);
+
+impl<'a> Stated<'a> {
+    /// The spec does not count if the node has found the resize infeasible.
+    fn new(
+        spec: corev1::ResourceRequirements<'a>,
+        reported: Option<(corev1::ResourceRequirements<'a>, ResourceList<'a>)>,
+        is_infeasible: bool,
+    ) -> Stated<'a> {
+        Stated(match reported.filter(|(applied, _)| applied.is_set()) {
+            None => [Some(spec.requests()), None, None],
+            Some((applied, allocated)) => {
+                [(!is_infeasible).then(|| spec.requests()), Some(applied.requests()), Some(allocated)]
+            }
+        })
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.0.iter().flatten().any(|list| list.contains_key(name))
+    }
+
+    fn largest(&self) -> Resources {
+        let mut largest = Resources::default();
+        self.0.iter().flatten().for_each(|list| largest.raise_to(&Resources::from_list(*list)));
+        largest
     }
 }
 
 /// Whether an init container keeps running beside the other containers.
 pub(crate) fn is_sidecar(container: corev1::Container<'_>) -> bool {
     container.restart_policy() == Some("Always")
-}
-
-fn with_defaults(container: corev1::Container<'_>, cpu: bool, memory: bool) -> Resources {
-    let list = container.resources().requests();
-    let mut resources = Resources::from_list(list);
-    if cpu && !list.contains_key("cpu") {
-        resources.milli_cpu = DEFAULT_MILLI_CPU;
-    }
-    if memory && !list.contains_key("memory") {
-        resources.memory_bytes = DEFAULT_MEMORY_BYTES;
-    }
-    resources
-}
-
-/// Cpu, memory and huge pages of the whole pod, which replace those of the containers.
-fn pod_level_requests(spec: corev1::PodSpec<'_>) -> Vec<(&str, Quantity)> {
-    let requests = spec.resources().requests().iter();
-    let requests =
-        requests.filter(|(name, _)| matches!(*name, "cpu" | "memory") || name.starts_with("hugepages-"));
-    requests.filter_map(|(name, quantity)| Some((name, quantity.amount()?))).collect()
-}
-
-fn replace(mut resources: Resources, whole: &[(&str, Quantity)]) -> Resources {
-    for (name, amount) in whole {
-        resources.set(name, *amount);
-    }
-    resources
 }
 
 /// The sum over containers and sidecars, or the peak during init containers if that is larger.
@@ -185,26 +199,6 @@ fn containers<'a>(spec: corev1::PodSpec<'a>, of: impl Fn(corev1::Container<'a>) 
     }
     total.raise_to(&init_peak);
     total
-}
-
-/// What the node has set aside for the pod's containers, which differs from the spec while a resize is in progress.
-fn resized(pod: corev1::Pod<'_>) -> Resources {
-    let statuses = pod.status().container_statuses();
-    if !statuses.iter().any(|status| status.allocated_resources().is_set() || status.resources().is_set()) {
-        return Resources::default();
-    }
-    let sum = |reported: fn(corev1::ContainerStatus<'_>) -> ResourceList<'_>| {
-        containers(pod.spec(), |container| {
-            let mut all = statuses.iter().chain(pod.status().init_container_statuses());
-            let list = all
-                .find(|status| status.name() == container.name())
-                .and_then(|status| reported(status).option());
-            Resources::from_list(list.unwrap_or_else(|| container.resources().requests()))
-        })
-    };
-    let mut most = sum(|status| status.allocated_resources());
-    most.raise_to(&sum(|status| status.resources().requests()));
-    most
 }
 
 #[cfg(test)]
@@ -249,7 +243,7 @@ mod tests {
     #[test]
     fn a_pod_that_shrinks_counts_with_what_its_node_still_holds_for_it() {
         let pod = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "1"}}}]},
-            "status": {"containerStatuses": [{"name": "c", "allocatedResources": {"cpu": "2"}}]}});
+            "status": {"containerStatuses": [{"name": "c", "resources": {}, "allocatedResources": {"cpu": "2"}}]}});
         assert_eq!(Requests::of(View::of(&pod)).needed.milli_cpu, 2000);
     }
 

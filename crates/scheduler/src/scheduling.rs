@@ -64,13 +64,17 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
     let _leading = monitor.lead();
     let ended = term.ended().clone();
     let settings = &config.settings;
-    let name = settings.profiles.first().map(|profile| profile.scheduler_name.clone()).unwrap_or_default();
-    let instance = format!("{name}-{}", config.identity);
+    let recorder = |Profile { scheduler_name: name, .. }: &Profile| {
+        (
+            name.clone(),
+            EventRecorder::start(&client, name, &format!("{name}-{}", config.identity), ended.clone()),
+        )
+    };
     let (sender, reports) = mpsc::channel(config.bindings_in_flight_max.max(1));
     let tasks = Tasks::new("scheduler");
     let left = pending.clone();
     let writer = Writer {
-        recorder: EventRecorder::start(&client, &name, &instance, ended.clone()),
+        recorders: Arc::new(settings.profiles.iter().map(recorder).collect()),
         records: Records::new(client.clone(), term.clone(), tasks.clone()),
         extenders: settings.extenders.clone().into(),
         reports: sender,
@@ -253,20 +257,27 @@ impl Scheduling {
                 if let Some(claim) = deallocated {
                     self.writer.deallocate(claim);
                 }
-                self.queue.unschedulable(&pod.uid, &unschedulable_plugins, nomination.is_some(), now_ms);
                 let nominated_node = match nomination {
                     Some(nomination) => Some(self.preempt(&pod, nomination)),
-                    None if clears_nomination => {
-                        self.cluster.withdraw_nomination(&pod.uid);
-                        Some(String::new())
-                    }
-                    None => None,
+                    None => clears_nomination.then(String::new),
                 };
+                if let Some(node) = &nominated_node {
+                    self.set_nomination(&pod, node);
+                }
+                let is_nominated = self.cluster.nominated_node(&pod.uid).is_some();
+                self.queue.unschedulable(&pod.uid, &unschedulable_plugins, is_nominated, now_ms);
                 self.report_failure(pod, "Unschedulable", message, nominated_node, Some(decision));
             }
             Outcome::Error { message } => {
                 self.queue.failed(&ready.pod.uid, self.now_ms());
-                self.report_failure(ready.pod, "SchedulerError", message, None, Some(decision));
+                self.set_nomination(&ready.pod, "");
+                self.report_failure(
+                    ready.pod,
+                    "SchedulerError",
+                    message,
+                    Some(String::new()),
+                    Some(decision),
+                );
             }
         }
     }
@@ -318,11 +329,15 @@ impl Scheduling {
         self.writer.bind(node, record);
     }
 
-    /// Evicts pods from a node, reserves the room there for the pod, and returns the node's name.
+    /// Evicts pods from a node for the pod, and returns the node's name.
     fn preempt(&mut self, pod: &Arc<Pod>, nomination: Nomination) -> String {
-        let Nomination { node, victims } = nomination;
+        let Nomination { node, mut victims } = nomination;
         info!(pod = pod.full_name(), node, victims = victims.len(), "preempting pods");
         self.monitor.preempted(victims.len());
+        victims.retain(|victim| !victim.deleting);
+        if victims.is_empty() {
+            return node;
+        }
         for victim in victims {
             // A pod that waits for its volumes is not bound yet, so it can go elsewhere.
             if !self.release(&victim.uid, "preempted") {
@@ -337,7 +352,6 @@ impl Scheduling {
             self.queue.update(other.clone(), true, self.now_ms());
             self.writer.records.add(Record { pod: other, condition: None, nominated_node, decision: None });
         }
-        self.cluster.nominate(pod.clone(), &node);
         node
     }
 

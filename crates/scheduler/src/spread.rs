@@ -70,8 +70,7 @@ impl SpreadConstraint {
         !self.selector.is_empty() && selects(&self.selector, labels)
     }
 
-    /// Whether the pod that is being placed would count.
-    pub(crate) fn selects_itself(&self, labels: &Labels) -> bool {
+    pub(crate) fn selects(&self, labels: &Labels) -> bool {
         selects(&self.selector, labels)
     }
 }

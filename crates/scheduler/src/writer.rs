@@ -122,7 +122,8 @@ pub(crate) enum Report {
 #[derive(Clone)]
 pub(crate) struct Writer {
     pub(crate) client: Client,
-    pub(crate) recorder: EventRecorder,
+    /// By the name of the profile.
+    pub(crate) recorders: Arc<BTreeMap<String, EventRecorder>>,
     pub(crate) reports: mpsc::Sender<Report>,
     pub(crate) pending: PendingBindings,
     /// All tasks that write, so that the term can wait for them.
@@ -227,8 +228,14 @@ impl Writer {
                 None => {}
                 Some(Ok(())) => {
                     let note = format!("Preempted by pod {} on node {node}", preemptor.uid);
-                    let related = Some(&*preemptor.object);
-                    writer.event(&victim, related, EventType::Normal, "Preempted", "Preempting", &note);
+                    writer.event(
+                        &victim,
+                        Some(&preemptor),
+                        EventType::Normal,
+                        "Preempted",
+                        "Preempting",
+                        &note,
+                    );
                 }
                 Some(Err(error)) if error.is_not_found() => {}
                 Some(Err(error)) => {
@@ -243,6 +250,7 @@ impl Writer {
         let scheduler = &preemptor.scheduler_name;
         let condition = json!({
             "type": "DisruptionTarget",
+            "observedGeneration": meta::of(&victim.object).generation(),
             "status": "True",
             "reason": "PreemptionByScheduler",
             "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
@@ -350,12 +358,15 @@ impl Writer {
     fn event(
         &self,
         pod: &Pod,
-        related: Option<&Value>,
+        preemptor: Option<&Pod>,
         kind: EventType,
         reason: &'static str,
         action: &'static str,
         note: &str,
     ) {
-        self.recorder.record(RecordedEvent { regarding: &pod.object, related, kind, reason, action, note });
+        let related = preemptor.map(|preemptor| &*preemptor.object);
+        if let Some(recorder) = self.recorders.get(&preemptor.unwrap_or(pod).scheduler_name) {
+            recorder.record(RecordedEvent { regarding: &pod.object, related, kind, reason, action, note });
+        }
     }
 }

@@ -20,8 +20,8 @@ pub(crate) struct PodIndex {
     by_labels: BTreeMap<String, HashMap<(Arc<Labels>, bool), PodsByNode>>,
     /// By the text of the terms.
     by_affinity: HashMap<String, (Arc<PodAffinity>, PodsByNode)>,
-    /// Number of pods by namespace and claim.
-    claims: HashMap<(String, String), i64>,
+    /// By namespace and the name of a claim that is not ephemeral.
+    claims: HashMap<(String, String), PodsByNode>,
 }
 
 impl PodIndex {
@@ -37,8 +37,9 @@ impl PodIndex {
             let (_, places) = entry.or_insert_with(|| (affinity.clone(), PodsByNode::new()));
             *places.entry(node).or_default() += 1;
         }
-        for claim in &pod.claims {
-            *self.claims.entry((pod.namespace.clone(), claim.name.clone())).or_default() += 1;
+        for claim in pod.claims.iter().filter(|claim| !claim.ephemeral) {
+            let places = self.claims.entry((pod.namespace.clone(), claim.name.clone())).or_default();
+            *places.entry(node).or_default() += 1;
         }
     }
 
@@ -60,8 +61,11 @@ impl PodIndex {
         {
             self.by_affinity.remove(&affinity.identity);
         }
-        for claim in &pod.claims {
-            leave(&mut self.claims, &(pod.namespace.clone(), claim.name.clone()));
+        for claim in pod.claims.iter().filter(|claim| !claim.ephemeral) {
+            let key = (pod.namespace.clone(), claim.name.clone());
+            if self.claims.get_mut(&key).is_some_and(|places| leave(places, &node)) {
+                self.claims.remove(&key);
+            }
         }
     }
 
@@ -80,13 +84,15 @@ impl PodIndex {
         self.by_affinity.values().map(|(affinity, places)| (&**affinity, places))
     }
 
-    pub(crate) fn uses_claim(&self, namespace: &str, claim: &str) -> bool {
-        self.claims.contains_key(&(namespace.to_owned(), claim.to_owned()))
+    /// The nodes with pods that use a claim.
+    pub(crate) fn users_of(&self, namespace: &str, claim: &str) -> impl Iterator<Item = NodeId> {
+        let places = self.claims.get(&(namespace.to_owned(), claim.to_owned()));
+        places.into_iter().flat_map(PodsByNode::keys).copied()
     }
 }
 
 /// Counts one pod less. True if the map is empty then.
-fn leave<K: std::hash::Hash + Eq>(counts: &mut HashMap<K, i64>, key: &K) -> bool {
+fn leave(counts: &mut PodsByNode, key: &NodeId) -> bool {
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {

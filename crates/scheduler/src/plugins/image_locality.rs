@@ -10,7 +10,7 @@ use crate::rejection::Rejection;
 
 /// Images smaller than this in sum do not count.
 const BYTES_MIN: i64 = 23 << 20;
-/// Counted at most for each image.
+/// Counted at most for each container.
 const BYTES_MAX: i64 = 1000 << 20;
 
 #[derive(Debug)]
@@ -60,7 +60,9 @@ impl<'a> CycleState<'a> for State<'a> {
         let bytes =
             |(image, share): &(&str, f64)| node.images.get(*image).map(|size| (*size as f64 * share) as i64);
         let sum: i64 = self.present.iter().filter_map(bytes).sum();
-        let most = BYTES_MAX * i64::try_from(self.pod.images.len()).unwrap_or(1).max(1);
+        let spec = self.pod.view().spec();
+        let containers = spec.containers().len() + spec.init_containers().len();
+        let most = BYTES_MAX * i64::try_from(containers).unwrap_or(1).max(1);
         SCORE_MAX * (sum.clamp(BYTES_MIN, most) - BYTES_MIN) / (most - BYTES_MIN)
     }
 }

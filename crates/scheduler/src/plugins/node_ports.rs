@@ -28,11 +28,12 @@ impl Plugin for NodePorts {
     }
 
     fn should_requeue(&self, pod: &Pod, event: &Event<'_>) -> bool {
-        let node = match event {
-            Event::PodRemoved { pod: gone, node } if !gone.host_ports.is_empty() => Some(*node),
-            other => other.node(|_| false),
-        };
-        node.is_some_and(|node| State { pod }.filter(node).is_ok())
+        match event {
+            Event::PodRemoved { pod: gone, .. } => {
+                gone.host_ports.iter().any(|port| pod.host_ports.iter().any(|wanted| conflict(wanted, port)))
+            }
+            other => other.node(|_| false).is_some(),
+        }
     }
 }
 

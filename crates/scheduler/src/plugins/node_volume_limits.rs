@@ -84,14 +84,20 @@ impl State<'_> {
             // Claims of pods that exist may be gone; their volumes do not count then.
             let _incomplete = collect(pod, self.cluster, &mut attached);
         }
+        // As in kube-scheduler, a volume that is only attached counts once more for the pod that wants it.
+        let new: Vec<&String> = self
+            .wanted
+            .iter()
+            .filter(|(volume, _)| !attached.contains_key(*volume))
+            .map(|(_, driver)| driver)
+            .collect();
         let by_node = storage.attached(&node.name).filter_map(|volume| volume.csi.as_ref());
         attached.extend(by_node.map(|(driver, handle)| (format!("{driver}/{handle}"), driver.clone())));
         let number = |volumes: &mut dyn Iterator<Item = &String>, driver: &str| {
             i64::try_from(volumes.filter(|known| *known == driver).count()).unwrap_or(i64::MAX)
         };
-        let new = || self.wanted.iter().filter(|(volume, _)| !attached.contains_key(*volume));
         limits.iter().find_map(|(driver, limit)| {
-            let more = number(&mut new().map(|(_, driver)| driver), driver);
+            let more = number(&mut new.iter().copied(), driver);
             let total = more + number(&mut attached.values(), driver);
             (more > 0 && total > *limit).then_some((driver.as_str(), total, *limit))
         })

@@ -143,16 +143,16 @@ impl State<'_> {
         counted.collect()
     }
 
+    /// As in kube-scheduler, this also counts pods that are being deleted, and those of an empty selector.
     fn change(&mut self, other: &Pod, node: &Node, by: i64) {
         let constraints = self.hard.iter().map(|counted| &counted.constraint);
         if other.namespace != self.pod.namespace
-            || other.deleting
             || !constraints.clone().all(|constraint| node.labels.contains_key(&constraint.topology_key))
         {
             return;
         }
         let counts: Vec<bool> = constraints
-            .map(|constraint| constraint.counts(&other.labels) && self.includes(constraint, node))
+            .map(|constraint| constraint.selects(&other.labels) && self.includes(constraint, node))
             .collect();
         for (counted, _) in self.hard.iter_mut().zip(counts).filter(|(_, counts)| *counts) {
             if let Some(value) = node.labels.get(&counted.constraint.topology_key) {
@@ -175,7 +175,7 @@ impl Counted {
 
     /// How much fuller than the emptiest domain the node's would be with the pod.
     fn skew(&self, pod: &Pod, value: &str) -> i64 {
-        let itself = i64::from(self.constraint.selects_itself(&pod.labels));
+        let itself = i64::from(self.constraint.selects(&pod.labels));
         self.domains.get(value).copied().unwrap_or(0) + itself - self.least
     }
 }

@@ -216,8 +216,7 @@ impl<'a> Everything<'a> {
             } else {
                 domains.values().min().copied().unwrap_or(0)
             };
-            let there =
-                domains.get(value).copied().unwrap_or(0) + i64::from(constraint.selects_itself(&pod.labels));
+            let there = domains.get(value).copied().unwrap_or(0) + i64::from(constraint.selects(&pod.labels));
             there - least <= constraint.max_skew
         })
     }
@@ -273,6 +272,14 @@ fn a_pod_that_is_taken_away_leaves_no_trace_in_any_plugin() {
         pods.pop();
         let without = cluster(objects.iter().chain(&pods));
         let gone = parsed(&last);
+        // Like kube-scheduler, PodTopologySpread also subtracts pods that it has not counted.
+        if pod
+            .spread
+            .iter()
+            .any(|each| each.selects(&gone.labels) && (gone.deleting || !each.counts(&gone.labels)))
+        {
+            continue;
+        }
         let mut left = with.node(&gone.node_name).unwrap().clone();
         left.remove_pod(&gone.uid);
         for enabled in &profile {

@@ -66,7 +66,11 @@ impl Plugin for ResourcesFit {
             Event::Devices => return !pod.requests.needed.scalar.is_empty(),
             other => other.node(|change| change.allocatable),
         };
-        node.is_some_and(|node| State { plugin: self, pod, by_devices: Vec::new() }.filter(node).is_ok())
+        let state = State { plugin: self, pod, by_devices: Vec::new() };
+        node.is_some_and(|node| match state.filter(node) {
+            Ok(()) => true,
+            Err(rejection) => rejection.kind == RejectionKind::Resolvable && node.has_victims_for(pod),
+        })
     }
 }
 

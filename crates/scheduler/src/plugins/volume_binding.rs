@@ -26,7 +26,7 @@ pub(crate) struct VolumeBinding;
 struct State<'a> {
     cluster: &'a Cluster,
     bound: Vec<&'a Arc<Claim>>,
-    /// Claims that are bound once the node is known, smallest first.
+    /// Claims that are bound once the node is known: those that have selected one, then the smallest first.
     delayed: Vec<&'a Arc<Claim>>,
     /// Volumes that they could get, by class.
     volumes: BTreeMap<&'a str, Vec<&'a Arc<Volume>>>,
@@ -68,7 +68,7 @@ impl Plugin for VolumeBinding {
         if unbound {
             return Err(Rejection::unresolvable("pod has unbound immediate PersistentVolumeClaims"));
         }
-        state.delayed.sort_by_key(|claim| claim.request_bytes);
+        state.delayed.sort_by_key(|claim| claim.selected_node.is_none().then_some(claim.request_bytes));
         for claim in &state.delayed {
             let of_class = || cluster.storage.volumes_of_class(&claim.class).collect();
             state.volumes.entry(&claim.class).or_insert_with(of_class);

@@ -39,7 +39,11 @@ impl Plugin for VolumeRestrictions {
                 exclusive.insert(reference.name.as_str());
             }
         }
-        let in_use = exclusive.iter().filter(|claim| cluster.pods.uses_claim(&pod.namespace, claim)).count();
+        // A pod whose node was deleted holds no claim.
+        let is_used = |claim: &str| {
+            cluster.pods.users_of(&pod.namespace, claim).any(|id| cluster.node_by_id(id).exists)
+        };
+        let in_use = exclusive.iter().filter(|claim| is_used(claim)).count();
         let state = State { pod, exclusive, in_use: i64::try_from(in_use).unwrap_or(i64::MAX) };
         let filters = !pod.disks.is_empty() || in_use > 0;
         Ok(Prepared::new(state).filters_if(filters))
@@ -48,12 +52,8 @@ impl Plugin for VolumeRestrictions {
     fn should_requeue(&self, pod: &Pod, event: &Event<'_>) -> bool {
         match event {
             Event::PodRemoved { pod: gone, .. } => {
-                pod.namespace == gone.namespace
-                    && (shares_disk(pod, gone)
-                        || pod
-                            .claims
-                            .iter()
-                            .any(|claim| gone.claims.iter().any(|other| claim.name == other.name)))
+                let shares_claim = pod.claims.iter().any(|claim| gone.claims.contains(claim));
+                shares_disk(pod, gone) || (pod.namespace == gone.namespace && shares_claim)
             }
             Event::Claim { .. } => event.concerns_claims(pod),
             other => other.node(|_| false).is_some(),

@@ -68,6 +68,8 @@ impl Plugin for VolumeZone {
                     .filter_map(|(label, now)| Some((*label, *now, volume.labels.get(*label)?.as_str()))),
             );
         }
+        // A list with an empty item is ignored.
+        places.retain(|(_, _, values)| !values.split(SEPARATOR).any(str::is_empty));
         let filters = !places.is_empty();
         Ok(Prepared::new(State { places }).filters_if(filters))
     }

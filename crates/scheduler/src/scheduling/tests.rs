@@ -98,6 +98,8 @@ async fn a_rejected_binding_frees_the_resources_and_a_pod_bound_elsewhere_counts
     let (_nodes, pods) = server.answer_watches(&nodes, &[pod("a", 2, None)]).await;
     server.expect_request("bind a to n1").await.conflict();
     server.expect_request("read a").await.answer(200, pod("a", 2, None));
+    let refused = "condition of a: running Bind plugin \"DefaultBinder\": pod is already assigned to a node";
+    server.expect_request(refused).await.answer(200, json!({}));
     let again = server.expect_request("bind a to n1").await; // after its backoff
     pods.send(event("ADDED", pod("b", 10, None))).unwrap();
     let full = "0/2 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable. no new claims to \

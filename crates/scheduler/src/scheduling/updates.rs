@@ -138,25 +138,34 @@ impl Scheduling {
             match pod.nominated_node.as_str() {
                 // The room that this scheduler has just reserved is kept: it appears in the pod's status later.
                 "" if !was_nominated => {}
-                "" => self.cluster.withdraw_nomination(&pod.uid),
-                node => self.cluster.nominate(pod.clone(), node),
+                node => self.set_nomination(&pod, node),
             }
             self.queue.update(pod, matters, self.now_ms());
             return;
         }
         self.queue.remove(&pod.uid, self.now_ms());
-        let was_counted = self.cluster.is_counted(&pod.uid);
-        let shrank =
-            old.is_some_and(|old| was_counted && containers_differ(View::of(&old), View::of(&object)));
         if let Some(pod) = Arc::get_mut(&mut pod) {
             pod.keep_as(text);
         }
+        let before = self.cluster.counted(&pod.uid).cloned();
+        let is_relabelled = before.as_ref().is_some_and(|before| before.labels != pod.labels);
+        let is_resized = before.as_ref().is_some_and(|before| before.requests.needed != pod.requests.needed);
         let freed = self.cluster.update_pod(pod.clone());
-        if !pod.node_name.is_empty() && !pod.terminal && (!was_counted || matters) {
+        if !pod.node_name.is_empty() && !pod.terminal && (before.is_none() || matters) {
             self.wake(&Event::PodPlaced { pod: &pod });
         }
-        let here = self.cluster.node(&pod.node_name).map(|node| node.id).filter(|_| shrank);
-        self.resources_freed(&pod, freed.or(here));
+        let here =
+            self.cluster.node(&pod.node_name).map(|node| node.id).filter(|_| is_relabelled || is_resized);
+        self.resources_freed(before.as_ref().unwrap_or(&pod), freed.or(here));
+    }
+
+    /// Reserves room for a pod on a node, or on none if the name is empty. Others may use the room that it had before.
+    pub(super) fn set_nomination(&mut self, pod: &Arc<Pod>, node: &str) {
+        let before = self.cluster.nominated_node(&pod.uid);
+        self.cluster.nominate(pod.clone(), node);
+        if before != self.cluster.nominated_node(&pod.uid) {
+            self.resources_freed(pod, before);
+        }
     }
 
     pub(super) fn reported(&mut self, report: Report) {
@@ -192,7 +201,11 @@ impl Scheduling {
         if self.cluster.forget_assumed(&pod.uid) {
             match error.is_not_found() {
                 true => self.queue.remove(&pod.uid, self.now_ms()), // the pod was deleted
-                false => self.queue.failed(&pod.uid, self.now_ms()),
+                false => {
+                    self.queue.failed(&pod.uid, self.now_ms());
+                    let message = format!("running Bind plugin \"DefaultBinder\": {error}");
+                    self.report_failure(pod.clone(), "SchedulerError", message, Some(String::new()), None);
+                }
             }
             self.resources_freed(&pod, id(self, &node));
         }
@@ -214,10 +227,6 @@ fn pod_differs(old: corev1::Pod<'_>, new: corev1::Pod<'_>) -> bool {
     old.spec().json() != new.spec().json()
         || labels_differ(old.json(), new.json())
         || old.status().resource_claim_statuses().json() != new.status().resource_claim_statuses().json()
-}
-
-fn containers_differ(old: corev1::Pod<'_>, new: corev1::Pod<'_>) -> bool {
-    old.spec().containers().json() != new.spec().containers().json()
 }
 
 fn labels_differ(old: &Value, new: &Value) -> bool {
