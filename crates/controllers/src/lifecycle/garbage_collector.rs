@@ -26,6 +26,8 @@ use graph::{Graph, Item, Owner, Uid};
 
 /// Pause before an object is checked again that other clients keep changing.
 const RETRY: Duration = Duration::from_secs(2);
+/// Time for owners to finish a foreground deletion that an object no longer blocks.
+const UNBLOCK_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to change an object that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 5;
 /// Pause before an object is checked again whose owner is of a kind that is not served.
@@ -185,7 +187,7 @@ impl Collection {
         if item.deleting {
             return self.finish_deletion(item).await;
         }
-        let Some(mut object) = self.read(item).await? else { return Ok(()) };
+        let Some(object) = self.read(item).await? else { return Ok(()) };
         let latest = Item::of(&item.resource, &object);
         if latest.deleting {
             return Ok(()); // the watch will show it
@@ -204,8 +206,11 @@ impl Collection {
             Verdict::DropReferences(dangling) => self.drop_references(item, &object, &dangling).await,
             Verdict::Delete(policy) => {
                 let is_awaited = owners.iter().any(|(_, state)| *state == OwnerState::WaitsForDependents);
-                if is_awaited && self.relations.has_waiting_dependent {
-                    object = self.unblock_owners(item, object).await?;
+                if is_awaited
+                    && self.relations.has_waiting_dependent
+                    && latest.owners.iter().any(|owner| owner.blocks_deletion)
+                {
+                    return self.unblock_owners(item, object).await;
                 }
                 debug!(
                     kind = &*item.resource.kind,
@@ -296,11 +301,12 @@ impl Collection {
         if kept.len() == references.len() {
             return Ok(());
         }
-        self.change_metadata(item, object, json!({ "ownerReferences": kept })).await.map(drop)
+        self.change_metadata(item, object, json!({ "ownerReferences": kept })).await
     }
 
-    /// Breaks what may be a cycle of foreground deletions. Returns the changed object.
-    async fn unblock_owners(&self, item: &Item, mut object: Value) -> Result<Value, Error> {
+    /// Breaks what may be a cycle of foreground deletions. The owners go on first, as in upstream; then the graph
+    /// suggests the object again.
+    async fn unblock_owners(&self, item: &Item, mut object: Value) -> Result<(), Error> {
         let mut metadata = object_meta_mut(&mut object);
         for mut reference in metadata.owner_references().items() {
             if reference.view().block_owner_deletion() == Some(true) {
@@ -308,7 +314,9 @@ impl Collection {
             }
         }
         let change = json!({"ownerReferences": object_meta(&object).owner_references().json()});
-        self.change_metadata(item, &object, change).await
+        self.change_metadata(item, &object, change).await?;
+        tokio::time::sleep(UNBLOCK_PAUSE).await;
+        Ok(())
     }
 
     async fn remove_finalizer(&self, item: &Item, finalizer: &str) -> Result<(), Error> {
@@ -317,13 +325,13 @@ impl Collection {
             return Ok(());
         }
         let kept: Vec<&str> = meta::of(&object).finalizers().filter(|other| *other != finalizer).collect();
-        self.change_metadata(item, &object, json!({ "finalizers": kept })).await.map(drop)
+        self.change_metadata(item, &object, json!({ "finalizers": kept })).await
     }
 
     /// Changes the object on condition that it has not changed since it was read.
-    async fn change_metadata(&self, item: &Item, object: &Value, mut change: Value) -> Result<Value, Error> {
+    async fn change_metadata(&self, item: &Item, object: &Value, mut change: Value) -> Result<(), Error> {
         change["uid"] = json!(*item.uid);
         change["resourceVersion"] = json!(meta::of(object).resource_version());
-        self.api(item).patch(&item.name, &Patch::Merge(json!({ "metadata": change }))).await
+        self.api(item).patch(&item.name, &Patch::Merge(json!({ "metadata": change }))).await.map(drop)
     }
 }

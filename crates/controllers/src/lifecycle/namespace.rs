@@ -200,6 +200,10 @@ fn deletion_conditions(
         remaining.failures.len(),
         remaining.failures.join(", ")
     );
+    // Upstream learns only which groups are stale, not why.
+    let groups = missing.iter().filter_map(|failure| failure.split(": ").next());
+    let missing: Vec<String> =
+        groups.map(|group| format!("{group}: stale GroupVersion discovery: {group}")).collect();
     let undiscovered = format!(
         "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
         missing.len(),

@@ -149,9 +149,9 @@ fn zone(node: Node<'_>) -> Option<&str> {
 fn groups(cache: &Cache, service: Service<'_>, pods: &[Pod<'_>], family: &str) -> Groups {
     let mut groups = Groups::new();
     for &pod in pods {
+        let group = packing::group(&mut groups, endpoints::ports(service, pod));
         if let Some(address) = endpoints::address(pod, family) {
-            packing::group(&mut groups, endpoints::ports(service, pod))
-                .insert(endpoint(cache, service, pod, &address));
+            group.insert(endpoint(cache, service, pod, &address));
         }
     }
     groups

@@ -120,7 +120,7 @@ fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
     // With `WaitForFirstConsumer` the scheduler selects among the free volumes.
     match matching::best(cache, claim, !provision::class_of(cache, claim).is_some_and(provision::waits)) {
         Some(volume) => bind(context, claim, volume),
-        None => provision::plan(cache, claim),
+        None => provision::plan(context, claim),
     }
 }
 

@@ -177,13 +177,17 @@ fn plan(backoffs: &Backoffs, context: &Context<'_>, key: &Key) -> Plan {
     }
     let (pods, now) = (dependents.members, context.now);
     let active: Vec<Pod<'_>> = pods.iter().copied().filter(|pod| pod.is_active()).collect();
-    let state = JobState { job, tally: Tally::of(job, &pods), pods, active, now };
+    let mut state = JobState { job, tally: Tally::of(job, &pods), pods, active, refused_ready: 0, now };
+    let completion = completion::of(job, &state.tally, &state.pods, now);
+    let is_refused = context.failure.is_some_and(|failure| failure.verb == Verb::Delete && !failure.conflict);
+    if is_refused {
+        let unwanted = if completion.is_some() { state.active.clone() } else { state.superfluous() };
+        state.refused_ready = unwanted.iter().filter(|pod| pod.is_ready()).count();
+    }
     let mut plan = Plan::default();
-    match completion::of(job, &state.tally, &state.pods, now) {
+    match completion {
         Some(completion) => {
             // A job does not begin to end while the deletion of its pods is refused.
-            let is_refused =
-                context.failure.is_some_and(|failure| failure.verb == Verb::Delete && !failure.conflict);
             if is_refused && !state.active.is_empty() {
                 state.count(None, &mut plan);
             }
@@ -211,6 +215,8 @@ struct JobState<'a> {
     job: Job<'a>,
     pods: Vec<Pod<'a>>,
     active: Vec<Pod<'a>>,
+    /// Ready pods whose deletion is refused. As in upstream, they are not counted as ready.
+    refused_ready: usize,
     tally: Tally<'a>,
     now: Now,
 }
@@ -246,10 +252,13 @@ impl<'a> JobState<'a> {
             if completion.is_some() { (&[][..], self.active.len()) } else { (&*self.active, 0) };
         let mut fields = JobStatusMut::of(&mut status);
         fields.active().set(to_i64(active.len()));
-        fields.ready().set(to_i64(active.iter().filter(|pod| pod.is_ready()).count()));
+        fields.ready().set(to_i64(
+            active.iter().filter(|pod| pod.is_ready()).count().saturating_sub(self.refused_ready),
+        ));
         fields.terminating().set(to_i64(self.stopping().count() + deleted));
         // A job that has ended needs a start, unless it had nothing to do.
-        let starts = !self.is_suspended() || completion.is_some() && job.spec().completions() != Some(0);
+        let starts =
+            !self.is_suspended() || completion.is_some() && all_ended && job.spec().completions() != Some(0);
         match job.status().start_time().option() {
             Some(started) => fields.start_time().set(started.text()),
             None if starts => fields.start_time().set(self.now.text()),
@@ -296,17 +305,21 @@ impl<'a> JobState<'a> {
         Some(Action::event(self.job, event, text.to_owned()))
     }
 
-    /// Deletes superfluous pods, or else creates missing ones.
-    fn manage(&self, backoffs: &Backoffs, plan: &mut Plan) {
-        let (spec, active) = (self.job.spec(), to_i64(self.active.len()));
-        let parallelism = spec.parallelism().unwrap_or(1);
-        let wanted = match spec.completions() {
+    /// How many pods should be active.
+    fn wanted(&self) -> i64 {
+        let parallelism = self.job.spec().parallelism().unwrap_or(1);
+        match self.job.spec().completions() {
             _ if self.is_suspended() => 0,
             Some(completions) => parallelism.min((completions - self.tally.succeeded).max(0)),
-            None if self.tally.succeeded > 0 => active,
+            None if self.tally.succeeded > 0 => to_i64(self.active.len()),
             None => parallelism,
-        };
-        let superfluous = self.superfluous(usize::try_from(wanted).unwrap_or(0));
+        }
+    }
+
+    /// Deletes superfluous pods, or else creates missing ones.
+    fn manage(&self, backoffs: &Backoffs, plan: &mut Plan) {
+        let (spec, active, wanted) = (self.job.spec(), to_i64(self.active.len()), self.wanted());
+        let superfluous = self.superfluous();
         if !superfluous.is_empty() {
             return plan.actions.extend(self.discard(&superfluous[..superfluous.len().min(BURST_MAX)]));
         }
@@ -336,8 +349,9 @@ impl<'a> JobState<'a> {
         }
     }
 
-    /// The active pods whose index is unneeded or served twice, and those beyond `wanted`.
-    fn superfluous(&self, wanted: usize) -> Vec<Pod<'a>> {
+    /// The active pods whose index is unneeded or served twice, and those beyond the wanted number.
+    fn superfluous(&self) -> Vec<Pod<'a>> {
+        let wanted = usize::try_from(self.wanted()).unwrap_or(0);
         let mut pods = self.active.clone();
         pods::sort_for_deletion(&mut pods, |_| ());
         let mut served = BTreeSet::new();

@@ -71,12 +71,12 @@ impl Group {
         slice.endpoints().len() == self.endpoints.len() && slice.endpoints().iter().all(is_wanted)
     }
 
-    /// Takes the endpoints that are in the slice already. `None` if it has none of them.
+    /// Takes the endpoints that are in the slice already. `None` if it loses its last one.
     fn take<'a>(&mut self, slice: EndpointSlice<'a>, labels: &Value) -> Option<Draft<'a>> {
         let known = slice.endpoints();
         let kept: Vec<Value> =
             known.iter().filter_map(|endpoint| self.endpoints.remove(&name(endpoint))).collect();
-        if kept.is_empty() {
+        if kept.is_empty() && !known.is_empty() {
             return None;
         }
         let is_same = kept.len() == known.len()

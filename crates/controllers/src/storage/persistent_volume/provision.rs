@@ -40,7 +40,8 @@ pub(super) fn waits(class: StorageClass<'_>) -> bool {
     class.volume_binding_mode() == Some("WaitForFirstConsumer")
 }
 
-pub(super) fn plan(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Plan {
+pub(super) fn plan(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
+    let cache = context.cache;
     let class_name = matching::class_name(claim);
     if class_name.is_none()
         && let Some(class) = default_class(cache)
@@ -61,7 +62,13 @@ pub(super) fn plan(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Plan {
     }
     match (class.provisioner(), migration::driver_of(class.provisioner())) {
         (simulator::PROVISIONER, _) => simulate(claim, class),
-        (_, Some(driver)) => delegate(claim, driver),
+        (_, Some(driver)) => delegate(context, claim, driver),
+        (HOST_PATH, _) if claim.spec().data_source().is_set() => failed(
+            claim,
+            format!(
+                "plugin {HOST_PATH:?} is not a CSI plugin. Only CSI plugin can provision a claim with a datasource"
+            ),
+        ),
         (HOST_PATH, _) => name_provisioner(claim, HOST_PATH).unwrap_or_else(|| {
             failed(
                 claim,
@@ -74,7 +81,7 @@ pub(super) fn plan(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Plan {
         (name, _) if name.starts_with(BUILT_IN) => {
             failed(claim, format!("no volume plugin matched name: {name}"))
         }
-        (name, _) => delegate(claim, name),
+        (name, _) => delegate(context, claim, name),
     }
 }
 
@@ -110,14 +117,20 @@ fn await_consumer(cache: &Cache, claim: PersistentVolumeClaim<'_>) -> Action {
 }
 
 /// Requests a volume from an external provisioner.
-fn delegate(claim: PersistentVolumeClaim<'_>, provisioner: &str) -> Plan {
-    name_provisioner(claim, provisioner).unwrap_or_else(|| {
+fn delegate(context: &Context<'_>, claim: PersistentVolumeClaim<'_>, provisioner: &str) -> Plan {
+    let Some(update) = name_provisioner(claim, provisioner) else {
         let why = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
              administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."
         );
-        Action::event(claim, "ExternalProvisioning", why).into()
-    })
+        return Action::event(claim, "ExternalProvisioning", why).into();
+    };
+    let refusal = context.failure.filter(|failure| !failure.conflict);
+    let mut plan = refusal
+        .map(|refusal| failed(claim, format!("Error saving claim: {}", refusal.message)))
+        .unwrap_or_default();
+    plan.actions.extend(update.actions);
+    plan
 }
 
 /// `None` if the claim names it already.

@@ -22,21 +22,33 @@ pub(super) struct Backoffs(HashMap<String, (i64, i64)>);
 
 impl Backoffs {
     pub(super) fn observe(&mut self, cache: &Cache, change: &Change<'_>) {
-        if let Some(job) = change.of::<Job>().filter(|job| job.new.is_none_or(has_ended)) {
-            self.0.remove(job.latest.meta().uid());
+        if let Some(job) = change.of::<Job>() {
+            if job.new.is_none_or(has_ended) {
+                self.0.remove(job.latest.meta().uid());
+            } else if job.old.is_none() {
+                // After a restart, its pods may have been listed first.
+                let mut pods: Vec<Pod<'_>> = cache.dependents(job.latest.meta()).collect();
+                pods.sort_by_cached_key(|pod| ended_s(*pod));
+                pods.into_iter().for_each(|pod| self.count(job.latest, pod));
+            }
         }
         let Some((old, pod)) = change.of::<Pod>().and_then(|pod| Some((pod.old, pod.new?))) else { return };
-        let Some(owner) = pod.meta().controller().filter(|_| is_tracked(pod)) else { return };
+        let Some(owner) = pod.meta().controller() else { return };
         let job = cache.get::<Job>(pod.meta().namespace(), owner.name);
         let Some(job) = job.filter(|job| job.meta().uid() == owner.uid && !has_ended(*job)) else { return };
-        let is_seen = |old: Pod<'_>| is_tracked(old) && (has_succeeded(old) || has_failed(job, old));
-        if old.is_some_and(is_seen) || !counts(job, pod) {
+        if !old.is_some_and(|old| is_tracked(old) && (has_succeeded(old) || has_failed(job, old))) {
+            self.count(job, pod);
+        }
+    }
+
+    fn count(&mut self, job: Job<'_>, pod: Pod<'_>) {
+        if !is_tracked(pod) || !counts(job, pod) {
             return;
         }
         if has_succeeded(pod) {
-            self.0.remove(owner.uid);
+            self.0.remove(job.meta().uid());
         } else if has_failed(job, pod) {
-            let known = self.0.entry(owner.uid.to_owned()).or_default();
+            let known = self.0.entry(job.meta().uid().to_owned()).or_default();
             *known = (known.0 + 1, ended_s(pod));
         }
     }
