@@ -7,9 +7,13 @@ mod daemon_set;
 mod deployment;
 mod disruption;
 mod endpoints;
+mod garbage;
 mod job;
+mod namespace;
+mod node;
 mod quota;
 mod replica_set;
+mod scheduler;
 mod stateful_set;
 mod volume;
 
@@ -28,9 +32,13 @@ pub(crate) const ALL: &[&Family] = &[
     &deployment::FAMILY,
     &disruption::FAMILY,
     &endpoints::FAMILY,
+    &garbage::FAMILY,
     &job::FAMILY,
+    &namespace::FAMILY,
+    &node::FAMILY,
     &quota::FAMILY,
     &replica_set::FAMILY,
+    &scheduler::FAMILY,
     &stateful_set::FAMILY,
     &volume::FAMILY,
 ];

@@ -25,9 +25,10 @@ pub(crate) struct Family {
 /// How the controllers run. Histories with the same manager share a cluster.
 pub(crate) struct Manager {
     pub(crate) name: &'static str,
+    pub(crate) program: Program,
     /// The value of `--controllers`, on both sides.
     pub(crate) controllers: &'static str,
-    /// Further flags of kube-controller-manager.
+    /// Further flags of the real program.
     pub(crate) flags: &'static [&'static str],
     /// What is observed, besides events. A cluster-wide object belongs to the history whose name its own begins with.
     pub(crate) kinds: &'static [&'static str],
@@ -39,9 +40,21 @@ pub(crate) struct Manager {
     pub(crate) quiet_ms: u64,
     /// The same for our controllers, in virtual time.
     pub(crate) our_quiet_ms: u64,
+    /// The steps during whose actions the controllers are stopped. They are the same for all histories of a cluster.
+    pub(crate) restarts: &'static [usize],
     /// Histories in one cluster; 1 if they would disturb each other.
     pub(crate) histories_max: usize,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Program {
+    Controllers,
+    /// It sees all nodes and pods, so its histories run one after the other, and each removes its own at its end.
+    Scheduler,
+}
+
+/// The configuration of both schedulers.
+pub(crate) const SCHEDULER_CONFIGURATION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scheduler.yaml");
 
 pub(crate) struct Scene {
     pub(crate) namespace: String,
@@ -79,8 +92,9 @@ impl Scene {
                 }
             }
         }
-        self.number += 1;
         let mut step = self.planned.pop_front()?;
+        step.restarts = family.manager.restarts.contains(&self.number);
+        self.number += 1;
         step.undetermined.extend_from_slice(&self.undetermined);
         Some(step)
     }
@@ -100,6 +114,19 @@ impl Scene {
     /// An item of a JSON array.
     pub(crate) fn one_of(&mut self, choices: Value) -> Value {
         self.pick(choices.as_array().map_or(&[][..], Vec::as_slice))
+    }
+
+    /// Up to `count_max` items; `null` if there is none.
+    pub(crate) fn some(&mut self, count_max: usize, mut item: impl FnMut(&mut Scene) -> Value) -> Value {
+        match self.below(count_max + 1) {
+            0 => Value::Null,
+            count => (0..count).map(|_| item(self)).collect(),
+        }
+    }
+
+    /// `null` in the other cases.
+    pub(crate) fn maybe(&mut self, percent: usize, value: impl FnOnce(&mut Scene) -> Value) -> Value {
+        if self.chance(percent) { value(self) } else { Value::Null }
     }
 
     /// With aliases, as they were at the last rest.

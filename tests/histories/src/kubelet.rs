@@ -94,7 +94,7 @@ pub(crate) fn finish(pod: &Value) -> Vec<Request> {
     // Only a finalizer lets anybody see the last status.
     let is_seen = meta.finalizers().next().is_some() && !has_ended(pod);
     let mut requests = if is_seen { set_fate(pod, Fate::Exited(137)) } else { Vec::new() };
-    requests.push(Request::new(Verb::Delete, "Pod", meta.name(), json!({"gracePeriodSeconds": 0})));
+    requests.push(Request::removal("Pod", pod));
     requests
 }
 

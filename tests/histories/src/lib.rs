@@ -1,4 +1,4 @@
-//! Runs generated histories of objects on kube-controller-manager and on our controllers, and compares them.
+//! Runs generated histories of objects on the real controllers and scheduler and on ours, and compares them.
 //!
 //! README.md says how it is used, and what is compared.
 
@@ -13,6 +13,7 @@ mod step;
 mod names;
 mod observer;
 mod run;
+mod scores;
 
 // The two sides.
 #[expect(dead_code, reason = "only the simulation takes fingerprints")]

@@ -1,4 +1,4 @@
-//! Records histories with the real programs, and checks our controllers against recordings.
+//! Records histories with the real programs, and checks our controllers and scheduler against recordings.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use tracing_subscriber::EnvFilter;
 
 #[derive(Parser)]
 enum Command {
-    /// Generates histories on kube-controller-manager, and replaces the files of their families
+    /// Generates histories on the real programs, and replaces the files of their families
     Record {
         folder: PathBuf,
         /// All by default
@@ -20,12 +20,12 @@ enum Command {
         #[arg(long, default_value_t = 8)]
         count: u64,
     },
-    /// Replays histories on our controllers, and prints where they differ
+    /// Replays histories on our programs, and prints where they differ
     Check {
         folder: PathBuf,
         /// Families or histories, such as job or job-3; all by default
         only: Vec<String>,
-        /// Runs those that differ on kube-controller-manager again, up to this many times, and keeps those runs too
+        /// Runs those that differ on the real programs again, up to this many times, and keeps those runs too
         #[arg(long, default_value_t = 0)]
         again: usize,
         /// Decides our generated names and the order of our hash maps

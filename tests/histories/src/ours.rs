@@ -1,22 +1,29 @@
-//! Our store, API server and controllers on one thread, with a disk in memory, virtual time and seeded randomness.
+//! Our store, API server and controllers or scheduler on one thread, with virtual time and seeded randomness.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use apimachinery::meta;
+use apimachinery::views::View;
 use apiserver::{ApiServer, User};
 use controllers::Identities;
-use kubeclient::{Client, Transport};
+use kubeclient::{Client, ListOptions, Transport};
 use replica::{BoxFuture, Environment, Listener, Network, Stream, Threads};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wal::sim_disk::SimDisk;
 
 use crate::chance;
+use crate::family::{Manager, Program, SCHEDULER_CONFIGURATION};
 use crate::recording::Recording;
-use crate::run::{self, History};
+use crate::resources::Resource;
+use crate::run::{self, History, Side};
+use crate::scores::Scores;
 
 const STACK_SIZE_BYTES: usize = 64 << 20;
 
@@ -50,19 +57,68 @@ async fn run_in_cluster(histories: Vec<History>, start_s: i64) -> Result<Vec<Rec
     let stop = CancellationToken::new();
     let (_store, server) = start_servers(&stop).await?;
     let admin = client(&server, "admin", "system:masters");
-    let of_account = move |account: &str| {
-        client(&server, &format!("system:serviceaccount:kube-system:{account}"), "system:serviceaccounts")
-    };
-    let config = controllers::Config {
-        identity: "histories".to_owned(),
-        alone: true,
-        controllers: manager.controllers.parse().map_err(|why: String| anyhow!(why))?,
-        identities: Identities::Local(Arc::new(of_account)),
-        ..controllers::Config::default()
-    };
-    tokio::spawn(controllers::run(admin.clone(), config, stop));
-    // Virtual time passes only while no task has work.
-    run::run(admin, histories, start_s, Duration::from_millis(manager.our_quiet_ms), async || Ok(true)).await
+    let mut side = Ours { manager, server, client: admin.clone(), running: None };
+    run::run(admin, histories, start_s, &mut side).await
+}
+
+struct Ours {
+    manager: &'static Manager,
+    server: ApiServer,
+    client: Client,
+    running: Option<(CancellationToken, JoinHandle<()>)>,
+}
+
+impl Ours {
+    fn start(&self, stop: CancellationToken) -> Result<JoinHandle<()>> {
+        if self.manager.program == Program::Scheduler {
+            let settings = scheduler::Settings::read(SCHEDULER_CONFIGURATION.as_ref())?;
+            let config = scheduler::Config { settings, ..scheduler::Config::default() };
+            return Ok(tokio::spawn(scheduler::run(self.client.clone(), config, stop)));
+        }
+        let server = self.server.clone();
+        let of_account = move |account: &str| {
+            client(&server, &format!("system:serviceaccount:kube-system:{account}"), "system:serviceaccounts")
+        };
+        let config = controllers::Config {
+            identity: "histories".to_owned(),
+            alone: true,
+            controllers: self.manager.controllers.parse().map_err(|why: String| anyhow!(why))?,
+            identities: Identities::Local(Arc::new(of_account)),
+            ..controllers::Config::default()
+        };
+        Ok(tokio::spawn(controllers::run(self.client.clone(), config, stop)))
+    }
+}
+
+impl Side for Ours {
+    fn quiet(&self) -> Duration {
+        Duration::from_millis(self.manager.our_quiet_ms)
+    }
+
+    async fn set_running(&mut self, is_running: bool) -> Result<()> {
+        if let Some((stop, task)) = self.running.take() {
+            stop.cancel();
+            task.await?;
+        }
+        if is_running {
+            let stop = CancellationToken::new();
+            self.running = Some((stop.clone(), self.start(stop)?));
+        }
+        Ok(())
+    }
+
+    /// Virtual time passes only while no task has work.
+    async fn is_idle(&self) -> Result<bool> {
+        Ok(true)
+    }
+
+    async fn scores(&self, namespace: &str) -> Result<BTreeMap<String, Scores>> {
+        let decisions =
+            Resource::of("Decision").api(&self.client, namespace).list(&ListOptions::default()).await?;
+        let of_pod =
+            |decision| Some((meta::of(decision).name().to_owned(), Scores::of_decision(View::of(decision))?));
+        Ok(decisions.items.iter().filter_map(of_pod).collect())
+    }
 }
 
 pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, ApiServer)> {

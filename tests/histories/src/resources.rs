@@ -20,12 +20,17 @@ const fn cluster_wide(kind: &'static str, api_version: &'static str, plural: &'s
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
 const RESOURCES: &[Resource] = &[
+    cluster_wide("APIService", "apiregistration.k8s.io/v1", "apiservices"),
     cluster_wide("CSIDriver", "storage.k8s.io/v1", "csidrivers"),
+    cluster_wide("ClusterRole", "rbac.authorization.k8s.io/v1", "clusterroles"),
+    cluster_wide("CSINode", "storage.k8s.io/v1", "csinodes"),
+    namespaced("CSIStorageCapacity", "storage.k8s.io/v1", "csistoragecapacities"),
     namespaced("ConfigMap", "v1", "configmaps"),
     namespaced("ControllerRevision", "apps/v1", "controllerrevisions"),
     namespaced("CronJob", "batch/v1", "cronjobs"),
     cluster_wide("CustomResourceDefinition", "apiextensions.k8s.io/v1", "customresourcedefinitions"),
     namespaced("DaemonSet", "apps/v1", "daemonsets"),
+    namespaced("Decision", "scheduling.binnacle.dev/v1alpha1", "decisions"),
     namespaced("Deployment", "apps/v1", "deployments"),
     namespaced("EndpointSlice", "discovery.k8s.io/v1", "endpointslices"),
     namespaced("Endpoints", "v1", "endpoints"),
@@ -40,17 +45,22 @@ const RESOURCES: &[Resource] = &[
     namespaced("Pod", "v1", "pods"),
     namespaced("PodDisruptionBudget", "policy/v1", "poddisruptionbudgets"),
     namespaced("PodMetrics", "metrics.k8s.io/v1beta1", "pods"),
+    cluster_wide("PriorityClass", "scheduling.k8s.io/v1", "priorityclasses"),
     namespaced("ReplicaSet", "apps/v1", "replicasets"),
     namespaced("ReplicationController", "v1", "replicationcontrollers"),
     namespaced("ResourceClaim", "resource.k8s.io/v1", "resourceclaims"),
     namespaced("ResourceQuota", "v1", "resourcequotas"),
+    namespaced("Secret", "v1", "secrets"),
+    cluster_wide("RuntimeClass", "node.k8s.io/v1", "runtimeclasses"),
     namespaced("Service", "v1", "services"),
+    namespaced("ServiceAccount", "v1", "serviceaccounts"),
     namespaced("StatefulSet", "apps/v1", "statefulsets"),
     cluster_wide("StorageClass", "storage.k8s.io/v1", "storageclasses"),
     cluster_wide("ValidatingAdmissionPolicy", ADMISSION, "validatingadmissionpolicies"),
     cluster_wide("ValidatingAdmissionPolicyBinding", ADMISSION, "validatingadmissionpolicybindings"),
     cluster_wide("VolumeAttachment", "storage.k8s.io/v1", "volumeattachments"),
     cluster_wide("VolumeAttributesClass", "storage.k8s.io/v1", "volumeattributesclasses"),
+    namespaced("Widget", "example.com/v1", "widgets"),
 ];
 
 impl Resource {

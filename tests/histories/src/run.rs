@@ -1,13 +1,13 @@
 //! Runs histories in a cluster, ours or the real one: all take their next step, and then the controllers come to rest.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
 use apimachinery::views::View;
-use apimachinery::views::corev1::Event;
+use apimachinery::views::corev1::{Event, Pod};
 use apimachinery::views::storagev1::VolumeAttachment;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions, Value};
@@ -17,16 +17,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::family::{Family, Manager, Scene};
+use crate::family::{Family, Manager, Program, Scene};
 use crate::kubelet;
+use crate::names::now_s;
 use crate::observer::{Observation, Observer, objects};
 use crate::recording::{RecordedStep, Recording};
 use crate::resources::Resource;
+use crate::scores::{SCORES, Scores};
 use crate::step::{Action, Request, Step, Verb};
 
 const HISTORIES_AT_ONCE: usize = 8;
 /// Controllers that have not come to rest after this time never will.
 const UNREST_MAX: Duration = Duration::from_secs(900);
+const EVENT_DELAY_S_MAX: i64 = 2;
 /// For shared objects to take effect.
 const SETUP_TIME: Duration = Duration::from_secs(2);
 
@@ -46,6 +49,21 @@ struct Running {
     state: Observation,
 }
 
+/// What differs between our cluster and the real one.
+pub(crate) trait Side {
+    /// How long nothing must change before the programs are at rest.
+    fn quiet(&self) -> Duration;
+
+    /// Starts or stops the controllers or the scheduler.
+    async fn set_running(&mut self, is_running: bool) -> Result<()>;
+
+    /// Whether the programs have no work in their queues.
+    async fn is_idle(&self) -> Result<bool>;
+
+    /// By the name of each pod of the namespace for which the scheduler has compared several nodes.
+    async fn scores(&self, namespace: &str) -> Result<BTreeMap<String, Scores>>;
+}
+
 struct Cluster {
     client: Client,
     /// By the name of the history.
@@ -53,13 +71,11 @@ struct Cluster {
     last_change: Mutex<Instant>,
 }
 
-/// The controllers are at rest if nothing has changed for `quiet`, and `is_idle` finds no work in their queues.
 pub(crate) async fn run(
     client: Client,
     histories: Vec<History>,
     start_s: i64,
-    quiet: Duration,
-    is_idle: impl AsyncFn() -> Result<bool>,
+    side: &mut impl Side,
 ) -> Result<Vec<Recording>> {
     let manager = histories.first().context("no history")?.family.manager;
     let start = |history: History| {
@@ -71,7 +87,6 @@ pub(crate) async fn run(
     let observers = all.iter().map(|each| (each.recording.name(), Observer::new(start_s))).collect();
     let cluster =
         Arc::new(Cluster { client, observers: Mutex::new(observers), last_change: Instant::now().into() });
-    let _watches = cluster.watch(manager);
     let namespaces = all
         .iter()
         .map(|each| Request::with_object(Verb::Create, "Namespace", &each.scene.namespace, json!({})));
@@ -79,22 +94,20 @@ pub(crate) async fn run(
         request.send(&cluster.client, "").await?;
     }
     sleep(SETUP_TIME).await;
-    cluster.wait_for_rest(quiet, &is_idle).await?;
-    loop {
-        let steps: Vec<(&mut Running, Step)> =
-            all.iter_mut().filter_map(|each| each.next_step().map(|step| (each, step))).collect();
-        let Some(wait_s) = steps.iter().map(|(_, step)| step.wait_s).max() else { break };
-        let acting = stream::iter(&steps).map(|(each, step)| cluster.act(each, step));
-        acting.buffer_unordered(HISTORIES_AT_ONCE).try_collect::<()>().await?;
-        sleep(Duration::from_secs(wait_s)).await;
-        cluster.wait_for_rest(quiet, &is_idle).await?;
-        for (each, step) in steps {
-            let state = cluster.observer(&each.scene.namespace, |observer| {
-                observer.rest();
-                observer.state.clone()
-            });
-            each.recording.steps.push(RecordedStep::between(step, &each.state, &state));
-            each.state = state;
+    let _watches = cluster.watch(manager);
+    side.set_running(true).await?;
+    cluster.wait_for_rest(side).await?;
+    match manager.program {
+        Program::Controllers => cluster.run_together(&mut all, side).await?,
+        Program::Scheduler => {
+            for each in &mut all {
+                cluster.run_together(std::slice::from_mut(each), side).await?;
+                for kind in ["Pod", "Node"] {
+                    for object in objects(&each.state, kind) {
+                        Request::removal(kind, object).send(&cluster.client, "").await?;
+                    }
+                }
+            }
         }
     }
     Ok(all.into_iter().map(|each| each.recording).collect())
@@ -105,6 +118,21 @@ impl Running {
         match &mut self.history.steps {
             Some(steps) => steps.pop_front(),
             None => self.scene.next_step(self.history.family, &self.state),
+        }
+    }
+
+    /// Adds the scores of the pods that are bound. Chance decides between equal nodes, so a tie ends the history.
+    fn add_scores(&mut self, scores: &BTreeMap<String, Scores>, step: &mut Step, state: &mut Observation) {
+        for (pod, scores) in scores {
+            if state.get(&format!("Pod/{pod}")).is_some_and(|pod| !Pod::of(pod).spec().node_name().is_empty())
+            {
+                state.insert(format!("{SCORES}/{pod}"), scores.describe());
+            }
+            if scores.is_tie() {
+                self.history.steps = Some(VecDeque::new());
+                step.undetermined
+                    .extend(self.history.family.manager.kinds.iter().map(|&kind| kind.to_owned()));
+            }
         }
     }
 
@@ -124,6 +152,36 @@ impl Running {
 }
 
 impl Cluster {
+    async fn run_together(&self, all: &mut [Running], side: &mut impl Side) -> Result<()> {
+        loop {
+            let steps: Vec<(&mut Running, Step)> =
+                all.iter_mut().filter_map(|each| each.next_step().map(|step| (each, step))).collect();
+            let Some(wait_s) = steps.iter().map(|(_, step)| step.wait_s).max() else { return Ok(()) };
+            let restarts = steps.iter().any(|(_, step)| step.restarts);
+            if restarts {
+                side.set_running(false).await?;
+            }
+            let acting = stream::iter(&steps).map(|(each, step)| self.act(each, step));
+            acting.buffer_unordered(HISTORIES_AT_ONCE).try_collect::<()>().await?;
+            if restarts {
+                side.set_running(true).await?;
+            }
+            sleep(Duration::from_secs(wait_s)).await;
+            self.wait_for_rest(side).await?;
+            for (each, mut step) in steps {
+                let mut state = self.observer(&each.scene.namespace, |observer| {
+                    observer.rest();
+                    observer.state.clone()
+                });
+                if each.history.family.manager.program == Program::Scheduler {
+                    each.add_scores(&side.scores(&each.scene.namespace).await?, &mut step, &mut state);
+                }
+                each.recording.steps.push(RecordedStep::between(step, &each.state, &state));
+                each.state = state;
+            }
+        }
+    }
+
     fn observer<T>(&self, history: &str, work: impl FnOnce(&mut Observer) -> T) -> T {
         work(self.observers.lock().get_mut(history).expect("each history has an observer"))
     }
@@ -150,8 +208,14 @@ impl Cluster {
             InformerEvent::Synced => return,
         };
         let is_event = kind == "Event";
-        // A controller whose writes are refused repeats its events for ever.
-        if is_new || !is_event {
+        // A controller whose writes are refused repeats its events for ever. New ones wait behind those that are late.
+        let is_late = || {
+            Event::of(&object)
+                .last_timestamp()
+                .unix_s()
+                .is_some_and(|at_s| at_s + EVENT_DELAY_S_MAX < now_s())
+        };
+        if is_new || !is_event || is_late() {
             *self.last_change.lock() = Instant::now();
         }
         let mut observers = self.observers.lock();
@@ -182,15 +246,15 @@ impl Cluster {
         Ok(())
     }
 
-    async fn wait_for_rest(&self, quiet: Duration, is_idle: &impl AsyncFn() -> Result<bool>) -> Result<()> {
+    async fn wait_for_rest(&self, side: &impl Side) -> Result<()> {
         let began = Instant::now();
         let mut since = began;
         loop {
             ensure!(began.elapsed() < UNREST_MAX, "the controllers do not come to rest");
-            sleep_until(since + quiet).await;
+            sleep_until(since + side.quiet()).await;
             let is_quiet = || *self.last_change.lock() <= since;
             since = match is_quiet() {
-                true if is_idle().await? && is_quiet() => return Ok(()),
+                true if side.is_idle().await? && is_quiet() => return Ok(()),
                 true => Instant::now(),
                 false => *self.last_change.lock(),
             };

@@ -2,8 +2,10 @@
 //!
 //! Names and bodies have the aliases of names.rs, so a step means the same in every cluster.
 
+use apimachinery::meta;
 use kubeclient::{Client, DeleteOptions, Error, Patch, Value};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::kubelet::Fate;
 use crate::resources::Resource;
@@ -14,6 +16,9 @@ pub(crate) const EVERYTHING: &str = "*";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) actions: Vec<Action>,
+    /// The controllers are stopped before the actions, and started after them.
+    #[serde(default)]
+    pub(crate) restarts: bool,
     /// Time that passes after the actions, for timers of the controllers.
     pub(crate) wait_s: u64,
     /// Kinds whose state after this step depends on chance or timing in upstream, and is not compared.
@@ -33,6 +38,9 @@ pub(crate) enum Action {
 pub(crate) struct Request {
     pub(crate) verb: Verb,
     pub(crate) kind: String,
+    /// Empty: that of the history.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    namespace: String,
     pub(crate) name: String,
     pub(crate) subresource: String,
     pub(crate) body: Value,
@@ -50,7 +58,14 @@ pub(crate) enum Verb {
 
 impl Request {
     pub(crate) fn new(verb: Verb, kind: &str, name: &str, body: Value) -> Request {
-        Request { verb, kind: kind.to_owned(), name: name.to_owned(), subresource: String::new(), body }
+        Request {
+            verb,
+            kind: kind.to_owned(),
+            namespace: String::new(),
+            name: name.to_owned(),
+            subresource: String::new(),
+            body,
+        }
     }
 
     /// Creates or applies an object, which needs no `apiVersion`, `kind` and name.
@@ -65,9 +80,21 @@ impl Request {
         Request { subresource: subresource.to_owned(), ..self }
     }
 
-    pub(crate) async fn send(self, client: &Client, namespace: &str) -> Result<Value, Error> {
-        let Request { verb, kind, name, subresource, body } = self;
-        let api = Resource::of(&kind).api(client, namespace);
+    /// A namespace whose name begins with that of the history.
+    pub(crate) fn within(self, namespace: &str) -> Request {
+        Request { namespace: namespace.to_owned(), ..self }
+    }
+
+    /// Deletes an object without a grace period.
+    pub(crate) fn removal(kind: &str, object: &Value) -> Request {
+        let meta = meta::of(object);
+        Request::new(Verb::Delete, kind, meta.name(), json!({"gracePeriodSeconds": 0}))
+            .within(meta.namespace())
+    }
+
+    pub(crate) async fn send(self, client: &Client, history: &str) -> Result<Value, Error> {
+        let Request { verb, kind, namespace, name, subresource, body } = self;
+        let api = Resource::of(&kind).api(client, if namespace.is_empty() { history } else { &namespace });
         let patch = match verb {
             Verb::Create if subresource.is_empty() => return api.create(&body).await,
             Verb::Create => return api.create_subresource(&name, &subresource, &body).await,

@@ -148,7 +148,7 @@ const OUTSIDE: &[&str] = &["wire", "apimachinery", "kubeclient", "harness"];
 const INSIDE_TESTS: &[(&str, &[&str])] = &[
     ("crash", &["wal", "mvcc", "replica"]),
     ("simulation", &["wal", "mvcc", "replica", "store", "wire", "faults"]),
-    ("histories", &["wal", "replica", "store", "apiserver", "controllers"]),
+    ("histories", &["wal", "replica", "store", "apiserver", "controllers", "scheduler"]),
     ("fuzz", &["wal", "mvcc", "bolt", "replica", "store", "cel"]),
 ];
 

@@ -3,7 +3,9 @@
 use kubeclient::Value;
 use serde_json::json;
 
-use super::volume::{CLAIM, DRIVER, MANAGER, STEPS, UNATTACHED_DRIVER, VOLUME, claim_spec, pod, remove_pod};
+use super::volume::{
+    CLAIM, DRIVER, MANAGER, RESTART, STEPS, UNATTACHED_DRIVER, VOLUME, claim_spec, pod, remove_pod, selecting,
+};
 use super::workloads::name_of;
 use crate::family::{Family, Scene};
 use crate::step::{Request, Verb};
@@ -34,7 +36,11 @@ fn generate(scene: &mut Scene) {
     let node = scene.any("Node", |_| true).unwrap_or_default();
     let (claim, ..) = scene.pick(&[VOLUMES[0], VOLUMES[0], VOLUMES[0], VOLUMES[1], VOLUMES[1], VOLUMES[2]]);
     let name = format!("{claim}-{}", &name_of(&node)[scene.namespace.len() + 1..]);
-    match scene.below(10) {
+    match scene.below(12) {
+        10 if scene.all("Node").len() > 1 && scene.number > RESTART => {
+            scene.delete("Node", name_of(&node), "Background")
+        }
+        10 | 11 => add_other_pod(scene, name_of(&node)),
         0..=5 if scene.get("Pod", &name).is_none() => scene.create("Pod", &name, pod(name_of(&node), claim)),
         0..=2 => remove_pod(scene, &name),
         3 | 4 => scene.delete("Pod", &name, "Background"),
@@ -52,6 +58,18 @@ fn generate(scene: &mut Scene) {
             scene.patch("Node", name_of(&node), json!({"spec": {"taints": taints}}));
         }
     }
+}
+
+/// A pod whose volumes are not attached: they are of other kinds, or their claims are missing or unbound.
+fn add_other_pod(scene: &mut Scene, node: &str) {
+    let mut other = pod(node, "absent");
+    let template = json!({"spec": selecting(claim_spec("missing".into()), "none")});
+    let source = scene.one_of(json!([{"emptyDir": {}}, {"ephemeral": {"volumeClaimTemplate": template}},
+        {"nfs": {"server": "nfs.invalid", "path": "/"}}]));
+    other["spec"]["volumes"] = json!([other["spec"]["volumes"][0], source]);
+    other["spec"]["volumes"][1]["name"] = json!("second");
+    other["spec"]["nodeName"] = json!(scene.pick(&[node, node, "absent"]));
+    scene.create("Pod", &format!("other{}", scene.number), other);
 }
 
 fn set_up(scene: &mut Scene) {

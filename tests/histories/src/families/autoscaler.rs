@@ -6,7 +6,7 @@ use kubeclient::Value;
 use serde_json::json;
 
 use super::workloads::*;
-use crate::family::{Family, Manager, Scene};
+use crate::family::{Family, Manager, Program, Scene};
 use crate::kubelet::Fate;
 use crate::step::{Request, Verb};
 
@@ -16,8 +16,10 @@ const KIND: &str = "HorizontalPodAutoscaler";
 const TARGET: &str = "StatefulSet";
 const AUTOSCALING: Manager = Manager {
     name: "autoscaling",
+    program: Program::Controllers,
     controllers: "horizontalpodautoscaling,statefulset,garbagecollector",
     flags: &["--horizontal-pod-autoscaler-sync-period=1s"],
+    restarts: &[],
     kinds: &[KIND, TARGET, "Pod"],
     setup: metrics_apis,
     blur,

@@ -37,7 +37,9 @@ fn generate(scene: &mut Scene) {
         return scene.create(KIND, NAME, deployment);
     };
     let is_paused = deployment["spec"]["paused"] == true;
-    match scene.below(34) {
+    // During a rollout, a change of the replicas is shared out among the sets.
+    let is_rolling = scene.all("ReplicaSet").iter().filter(|set| set["spec"]["replicas"] != 0).count() > 1;
+    match if is_rolling && scene.chance(40) { 7 } else { scene.below(34) } {
         0..=6 => change_image(scene, KIND),
         7..=11 => {
             let replicas = scene.below(7);

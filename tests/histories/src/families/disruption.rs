@@ -51,7 +51,9 @@ fn generate(scene: &mut Scene) {
         13..=15 => add_foreign_pod(scene),
         16 | 17 => {
             let Some(pod) = scene.any("Pod", is_active) else { return };
-            let since = scene.pick(&["<t-5000>", "<t+90000>"]);
+            // An entry stays for a pod that is replaced under its name, unless the controller looks in between.
+            let may_stay = scene.get("StatefulSet", NAME).is_none() && scene.chance(60);
+            let since = if may_stay { "<t+90000>" } else { "<t-5000>" };
             scene.patch_status(KIND, NAME, json!({"disruptedPods": {name_of(&pod): since}}));
         }
         18 | 19 => {

@@ -25,9 +25,11 @@ const MANAGER: Manager = Manager {
     our_quiet_ms: 1800,
     // Each has three addresses of the range for Services.
     histories_max: 60,
+    restarts: &[RESTART],
     ..workloads::MANAGER
 };
 
+const RESTART: usize = 9;
 const SLICE: &str = "EndpointSlice";
 const MANUAL: &str = "manual";
 const MODE: &str = "service.kubernetes.io/topology-mode";
@@ -104,6 +106,8 @@ fn generate(scene: &mut Scene) {
         }
         7..=11 => change_pod(scene),
         12..=16 => change_service(scene),
+        // When it starts, upstream deletes the Endpoints of users that have no Service.
+        17..=22 if scene.number <= RESTART => {}
         17..=22 => change_manual(scene),
         23 | 24 => disturb_slice(scene),
         25 => scene.delete("Endpoints", "zoned", "Background"),

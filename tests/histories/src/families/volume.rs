@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::workloads::{self, containers, is_terminating, name_of};
 use crate::family::{Family, Manager, Scene};
-use crate::step::{Request, Verb};
+use crate::step::{EVERYTHING, Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "volume", manager: &MANAGER, steps: STEPS, generate };
 
@@ -21,10 +21,12 @@ pub(super) const MANAGER: Manager = Manager {
     blur,
     quiet_ms: 1800,
     our_quiet_ms: 1800,
+    restarts: &[RESTART],
     ..workloads::MANAGER
 };
 
 pub(super) const STEPS: usize = 32;
+pub(super) const RESTART: usize = 14;
 pub(super) const VOLUME: &str = "PersistentVolume";
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 pub(super) const DRIVER: &str = "example.com";
@@ -55,7 +57,7 @@ fn setup() -> Vec<Request> {
         UNATTACHED_DRIVER,
         json!({"spec": {"attachRequired": false}}),
     );
-    CLASSES.map(class).into_iter().chain([driver]).collect()
+    CLASSES.map(class).into_iter().chain([driver]).chain(workloads::refusal_policy()).collect()
 }
 
 /// Upstream lists attached volumes in the order of a hash map, and reports conflicts as failures.
@@ -81,7 +83,7 @@ pub(super) fn remove_pod(scene: &mut Scene, name: &str) {
 
 fn generate(scene: &mut Scene) {
     let claim = scene.get(CLAIM, NAME);
-    match (scene.below(20), claim) {
+    match (scene.below(23), claim) {
         // All histories share the default class, so it comes in a step of its own after the last of any other.
         _ if scene.number == STEPS - 2 => {
             scene.create(CLAIM, "classless", json!({"spec": selecting(claim_spec(Value::Null), "none")}))
@@ -103,12 +105,16 @@ fn generate(scene: &mut Scene) {
         (11..=14, _) => change_volume(scene),
         (15..=17, _) => toggle_pod(scene),
         (18, _) => toggle_ephemeral(scene),
-        (19, _) => toggle_attributes(scene),
+        (19 | 20, _) => toggle_attributes(scene),
+        (21, Some(claim)) => {
+            scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"finalizers": null}}));
+        }
+        (22, None) if scene.number + 6 < STEPS => refuse_writes(scene),
         _ => {}
     }
 }
 
-fn selecting(mut spec: Value, history: &str) -> Value {
+pub(super) fn selecting(mut spec: Value, history: &str) -> Value {
     spec["selector"] = json!({"matchLabels": {"history": history}});
     spec
 }
@@ -126,7 +132,44 @@ fn create_claim(scene: &mut Scene) {
         claim["metadata"]["annotations"] =
             json!(scene.chance(25).then(|| json!({"pv.kubernetes.io/bind-completed": "yes"})));
     }
+    let mut annotate = |percent, key: &str, value: &str| {
+        if scene.chance(percent) {
+            claim["metadata"]["annotations"][key] = json!(value);
+        }
+    };
+    annotate(10, "pv.kubernetes.io/bound-by-controller", "yes");
+    annotate(10, "pv.kubernetes.io/migrated-to", "other");
+    annotate(15, "volume.beta.kubernetes.io/storage-provisioner", "kubernetes.io/gce-pd");
+    if scene.chance(20) {
+        claim["spec"]["dataSource"] = json!({"kind": CLAIM, "name": "other"});
+    }
+    claim["spec"]["volumeAttributesClassName"] = json!(scene.chance(12).then_some("silver"));
     scene.create(CLAIM, NAME, claim);
+}
+
+/// A claim arrives while controllers may not create or update claims.
+fn refuse_writes(scene: &mut Scene) {
+    let is_ephemeral = scene.get("Pod", "scratch").is_none() && scene.chance(40);
+    let refused =
+        if is_ephemeral { "CREATE.persistentvolumeclaims" } else { "UPDATE.persistentvolumeclaims" };
+    workloads::set_refusal(scene, Some(refused));
+    scene.then();
+    if is_ephemeral {
+        toggle_ephemeral(scene)
+    } else {
+        create_claim(scene)
+    }
+    scene.then();
+    if is_ephemeral {
+        remove_pod(scene, "scratch")
+    } else {
+        create_volume(scene, None)
+    }
+    scene.then();
+    workloads::set_refusal(scene, None);
+    scene.undetermined(EVERYTHING);
+    scene.then();
+    scene.patch(CLAIM, NAME, json!({"metadata": {"labels": {"poked": "yes"}}}));
 }
 
 /// Volumes differ in size, and at most one is reserved, so that upstream has no choice.
@@ -134,7 +177,8 @@ fn create_volume(scene: &mut Scene, claim: Option<&Value>) {
     let name = format!("{}-v{}", scene.namespace, scene.number);
     let mut spec = scene.one_of(json!([
         {"csi": {"driver": DRIVER, "volumeHandle": name}}, {"csi": {"driver": DRIVER, "volumeHandle": name}},
-        {"hostPath": {"path": "/nonexistent"}}, {"nfs": {"server": "nfs.invalid", "path": "/"}},
+        {"hostPath": {"path": "/nonexistent"}}, {"hostPath": {"path": "/nonexistent/tmp/deletable"}},
+        {"nfs": {"server": "nfs.invalid", "path": "/"}},
         {"awsElasticBlockStore": {"volumeID": "v"}}]));
     // Upstream would start a pod to wipe the others.
     let may_recycle = spec["hostPath"].is_null() && spec["nfs"].is_null();
@@ -159,9 +203,24 @@ fn create_volume(scene: &mut Scene, claim: Option<&Value>) {
         let uid = claim.filter(|_| scene.chance(50)).map(|claim| meta::of(claim).uid());
         spec["claimRef"] = json!({"namespace": scene.namespace, "name": NAME, "uid": uid});
     }
-    let provisioner = scene.pick(&["", "", "", DRIVER, "kubernetes.io/aws-ebs", "kubernetes.io/other"]);
+    let built_in = if spec["hostPath"].is_null() { "kubernetes.io/nfs" } else { "kubernetes.io/host-path" };
+    let provisioner =
+        scene.pick(&["", "", "", DRIVER, "kubernetes.io/aws-ebs", "kubernetes.io/other", built_in]);
     let annotations = (!provisioner.is_empty()).then(|| json!({PROVISIONED_BY: provisioner}));
-    let metadata = json!({"labels": {"history": scene.namespace}, "annotations": annotations});
+    let finalizers = scene.maybe(15, |scene| {
+        scene.one_of(json!([
+            ["kubernetes.io/pv-controller"],
+            ["external-provisioner.volume.kubernetes.io/finalizer"]
+        ]))
+    });
+    let mut metadata =
+        json!({"labels": {"history": scene.namespace}, "annotations": annotations, "finalizers": finalizers});
+    if scene.chance(20) {
+        metadata["annotations"]["volume.alpha.kubernetes.io/pre-resize-capacity"] =
+            json!(scene.pick(&["1Gi", "1Gi", "odd"]));
+    }
+    let attributes = claim.map(|claim| claim["spec"]["volumeAttributesClassName"].clone());
+    spec["volumeAttributesClassName"] = json!(attributes.filter(|_| scene.chance(70)));
     scene.create(VOLUME, &name, json!({"metadata": metadata, "spec": spec}));
 }
 
@@ -179,9 +238,15 @@ fn use_claim(scene: &mut Scene, claim: &Value) {
 }
 
 fn change_volume(scene: &mut Scene) {
+    let is_kept = |volume: &Value| {
+        volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+            || meta::of(volume).has_finalizer("kubernetes.io/pv-controller")
+    };
     let Some(volume) = scene.any(VOLUME, |_| true) else { return };
     let patch = match scene.below(5) {
         _ if is_terminating(&volume) => json!({"metadata": {"finalizers": null}}),
+        // Once it is released, its removal races with the events of its reclaim policy.
+        0 | 1 if volume["status"]["phase"] == "Bound" && !is_kept(&volume) => return,
         0 | 1 => return scene.delete(VOLUME, name_of(&volume), "Background"),
         2 => json!({"spec": {"persistentVolumeReclaimPolicy": scene.pick(&["Retain", "Delete"])}}),
         3 => json!({"metadata": {"finalizers": null}}),
@@ -215,17 +280,31 @@ fn toggle_ephemeral(scene: &mut Scene) {
     }
 }
 
-/// A class of attributes is deleted while a claim uses it.
+/// A class of attributes is deleted while a claim and a volume use it.
 fn toggle_attributes(scene: &mut Scene) {
     let name = format!("{}-gold", scene.namespace);
+    let is_used = |kind, name| {
+        scene.get(kind, name).is_some_and(|user| user["spec"]["volumeAttributesClassName"].is_string())
+    };
+    let (by_claim, by_volume) = (is_used(CLAIM, "gold"), is_used(VOLUME, &name));
     match scene.get(ATTRIBUTES, &name) {
-        Some(class) if is_terminating(&class) => scene.delete(CLAIM, "gold", "Background"),
-        Some(_) => scene.delete(ATTRIBUTES, &name, "Background"),
+        Some(class) if !is_terminating(&class) && scene.chance(25) => {
+            scene.patch(ATTRIBUTES, &name, json!({"metadata": {"finalizers": null}}));
+        }
+        Some(class) if !is_terminating(&class) => scene.delete(ATTRIBUTES, &name, "Background"),
+        Some(_) if by_claim => scene.delete(CLAIM, "gold", "Background"),
+        Some(_) if by_volume && scene.chance(50) => {
+            scene.patch(VOLUME, &name, json!({"spec": {"volumeAttributesClassName": "other"}}));
+        }
+        Some(_) => scene.delete(VOLUME, &name, "Background"),
         None => {
             scene.create(ATTRIBUTES, &name, json!({"driverName": DRIVER, "parameters": {"a": "b"}}));
             let mut spec = selecting(claim_spec("external".into()), "none");
             spec["volumeAttributesClassName"] = json!(name);
             scene.create(CLAIM, "gold", json!({"spec": spec}));
+            let spec = json!({"capacity": {"storage": "1Mi"}, "accessModes": ["ReadWriteOnce"], "volumeAttributesClassName": name,
+                "csi": {"driver": DRIVER, "volumeHandle": name}});
+            scene.create(VOLUME, &name, json!({"spec": spec}));
         }
     }
 }

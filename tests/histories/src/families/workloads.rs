@@ -4,13 +4,13 @@ use apimachinery::meta;
 use kubeclient::Value;
 use serde_json::json;
 
-use crate::family::{Manager, Scene};
+use crate::family::{Manager, Program, Scene};
 use crate::kubelet::{self, Fate};
 use crate::step::{Action, EVERYTHING, Request, Verb};
 
 /// Of the workload, and the label `app` of its pods.
 pub(super) const NAME: &str = "web";
-const HOLD: &str = "example.com/hold";
+pub(super) const HOLD: &str = "example.com/hold";
 /// The label of a namespace that says which writes of controllers are refused in it, such as `CREATE.pods`.
 const REFUSES: &str = "refuses";
 const OWNERS: [&str; 8] = [
@@ -26,6 +26,7 @@ const OWNERS: [&str; 8] = [
 
 pub(super) const MANAGER: Manager = Manager {
     name: "workloads",
+    program: Program::Controllers,
     controllers: "replicaset,replicationcontroller,deployment,statefulset,daemonset,job,cronjob,ttl-after-finished,\
                   disruption,garbagecollector",
     flags: &[],
@@ -49,6 +50,7 @@ pub(super) const MANAGER: Manager = Manager {
     // The Job controller collects changes for a second.
     quiet_ms: 1500,
     our_quiet_ms: 1500,
+    restarts: &[14],
     histories_max: 150,
 };
 
@@ -73,10 +75,10 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     (!is_update).then_some((key, value))
 }
 
-fn refusal_policy() -> Vec<Request> {
-    let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*"]});
+pub(super) fn refusal_policy() -> Vec<Request> {
+    let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*"], "scope": "Namespaced"});
     let allowed = format!(
-        "!request.userInfo.username.endsWith('-controller') || \
+        "!request.userInfo.username.matches('-(controller|binder)$') || \
          namespaceObject.metadata.labels.{REFUSES} != request.operation + '.' + request.resource.resource"
     );
     let policy = json!({"spec": {
@@ -221,10 +223,14 @@ pub(super) fn is_refusing(scene: &Scene) -> bool {
         .is_some_and(|namespace| meta::of(&namespace).label(REFUSES).is_some())
 }
 
+pub(super) fn set_refusal(scene: &mut Scene, write: Option<&str>) {
+    scene.patch("Namespace", &scene.namespace.clone(), json!({"metadata": {"labels": {REFUSES: write}}}));
+}
+
 /// Begins to refuse one of `writes`, or ends the refusal.
 pub(super) fn toggle_refusal(scene: &mut Scene, writes: &[&str]) {
     let refused = (!is_refusing(scene)).then(|| scene.pick(writes));
-    scene.patch("Namespace", &scene.namespace.clone(), json!({"metadata": {"labels": {REFUSES: refused}}}));
+    set_refusal(scene, refused);
     if refused.is_none() {
         then_poke(scene);
     }
