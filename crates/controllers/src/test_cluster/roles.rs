@@ -19,7 +19,7 @@ fn rules(controller: &str) -> Vec<Vec<&'static str>> {
     let of_role = ROLES.lines().filter(|line| {
         let is_rule = line.starts_with(' ');
         if !is_rule {
-            is_own = line.rsplit('/').next() == Some(&role);
+            is_own = line.split(" if ").next().and_then(|name| name.rsplit('/').next()) == Some(&role);
         }
         is_rule && is_own
     });
