@@ -60,8 +60,15 @@ impl Defaulters {
         }
         let members = value.as_object_mut().into_iter().flatten();
         for (name, value) in members.filter(|(_, value)| value.is_object() || value.is_array()) {
-            if let Some(field) = type_.field(name) {
-                self.apply_kind(&field.kind, value);
+            match (type_.field(name).map(|field| &field.kind), value) {
+                // Other groups keep their amounts as they are.
+                (Some(Kind::Map(item)), Value::Object(amounts))
+                    if **item == Kind::Quantity && type_name.starts_with("core.") =>
+                {
+                    amounts.values_mut().for_each(round_to_millis);
+                }
+                (Some(kind), value) => self.apply_kind(kind, value),
+                (None, _) => {}
             }
         }
     }
@@ -77,9 +84,6 @@ impl Defaulters {
             }
             (Kind::Map(item), Value::Object(members)) if matches!(**item, Kind::Ref(_)) => {
                 members.values_mut().for_each(|value| self.apply_kind(item, value));
-            }
-            (Kind::Map(item), Value::Object(members)) if **item == Kind::Quantity => {
-                members.values_mut().for_each(round_to_millis);
             }
             _ => {}
         }

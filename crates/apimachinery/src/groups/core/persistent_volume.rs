@@ -211,7 +211,6 @@ pub(crate) fn inline_spec(spec: PersistentVolumeSpecAt<'_>) {
     if mode.is_set() && mode.text() != "Filesystem" {
         mode.forbidden("may not specify volumeMode other than Filesystem in the context of inline volumes");
     }
-    attributes_class(spec);
 }
 
 fn source(spec: PersistentVolumeSpecAt<'_>, name: Option<&str>) {
