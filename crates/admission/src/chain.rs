@@ -72,7 +72,7 @@ impl Admission {
             match plugin {
                 Plugin::NamespaceLifecycle => namespace_lifecycle::check(attributes).await?,
                 Plugin::LimitRanger => limit_ranger::admit(attributes, value),
-                Plugin::ServiceAccount => service_account::admit(attributes, value).await?,
+                Plugin::ServiceAccount(when) => service_account::admit(attributes, *when, value).await?,
                 Plugin::NodeRestriction => node_restriction::check(attributes, value).await?,
                 Plugin::TaintNodesByCondition => node_taint::admit(attributes, value),
                 Plugin::AlwaysPullImages => always_pull_images::admit(attributes, value),
@@ -124,7 +124,7 @@ impl Admission {
                     anti_affinity::check(attributes, value)?;
                 }
                 Plugin::LimitRanger => limit_ranger::check(attributes, value)?,
-                Plugin::ServiceAccount => service_account::check(attributes, value).await?,
+                Plugin::ServiceAccount(when) => service_account::check(attributes, *when, value).await?,
                 Plugin::Priority => priority::check_default_class(attributes, value)?,
                 Plugin::AlwaysPullImages => always_pull_images::check(attributes, value)?,
                 Plugin::ImagePolicyWebhook(policy) => policy.check(attributes, value).await?,

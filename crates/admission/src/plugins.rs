@@ -73,7 +73,7 @@ pub(crate) enum Plugin {
     NamespaceExists,
     LimitPodHardAntiAffinityTopology,
     LimitRanger,
-    ServiceAccount,
+    ServiceAccount(service_account::When),
     NodeRestriction,
     TaintNodesByCondition,
     AlwaysPullImages,
@@ -110,7 +110,8 @@ pub(crate) enum Plugin {
 /// All plugins in order, and whether each is enabled by default.
 ///
 /// Two defaults differ from upstream's, because these plugins need controllers: ServiceAccount needs the account
-/// `default` in every namespace, TaintNodesByCondition a controller that removes its taint.
+/// `default` in every namespace, and is on once a controller makes these. TaintNodesByCondition needs a controller that
+/// removes its taint.
 const PLUGINS: &[(&str, bool)] = &[
     ("AlwaysAdmit", false),
     ("NamespaceAutoProvision", false),
@@ -118,7 +119,7 @@ const PLUGINS: &[(&str, bool)] = &[
     ("NamespaceExists", false),
     ("LimitPodHardAntiAffinityTopology", false),
     ("LimitRanger", true),
-    ("ServiceAccount", false),
+    ("ServiceAccount", true),
     ("NodeRestriction", false),
     ("TaintNodesByCondition", false),
     ("AlwaysPullImages", false),
@@ -170,8 +171,12 @@ const REMOVED: &[&str] = &[
 ];
 
 impl Plugin {
-    /// `None`: the plugin has no effect here, for example because its kind is not served.
-    fn new(name: &str, configurations: &Configurations) -> Result<Option<Plugin>, ConfigError> {
+    /// `None`: the plugin has no effect here, for example because its kind is not served. `is_named`: by a flag.
+    fn new(
+        name: &str,
+        is_named: bool,
+        configurations: &Configurations,
+    ) -> Result<Option<Plugin>, ConfigError> {
         let configuration = configurations.of(name);
         let plugin = match name {
             "NamespaceAutoProvision" => Plugin::NamespaceAutoProvision,
@@ -179,7 +184,8 @@ impl Plugin {
             "NamespaceExists" => Plugin::NamespaceExists,
             "LimitPodHardAntiAffinityTopology" => Plugin::LimitPodHardAntiAffinityTopology,
             "LimitRanger" => Plugin::LimitRanger,
-            "ServiceAccount" => Plugin::ServiceAccount,
+            "ServiceAccount" if is_named => Plugin::ServiceAccount(service_account::When::Always),
+            "ServiceAccount" => Plugin::ServiceAccount(service_account::When::AccountsAreMade),
             "NodeRestriction" => Plugin::NodeRestriction,
             "TaintNodesByCondition" => Plugin::TaintNodesByCondition,
             "AlwaysPullImages" => Plugin::AlwaysPullImages,
@@ -254,7 +260,7 @@ pub(crate) fn selected(config: &Config) -> Result<Vec<Plugin>, SelectionError> {
     let mut plugins = Vec::new();
     for (name, by_default) in PLUGINS {
         if (*by_default || listed(enabled, name)) && !listed(disabled, name) && is_gate_on(config, name) {
-            let plugin = Plugin::new(name, &configurations);
+            let plugin = Plugin::new(name, listed(enabled, name), &configurations);
             plugins.extend(
                 plugin.map_err(|error| SelectionError::Plugin { plugin: name, source: Box::new(error) })?,
             );

@@ -124,7 +124,10 @@ impl Side for Ours {
 pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, ApiServer)> {
     let store = store::start(store_config(), stop.clone()).await?;
     store.ready().await;
-    let server = apiserver::start(apiserver::Config::default(), store.client(), stop.clone()).await?;
+    // As the kube-apiserver that the histories were recorded on.
+    let disable_admission_plugins = vec!["ServiceAccount".to_owned()];
+    let config = apiserver::Config { disable_admission_plugins, ..apiserver::Config::default() };
+    let server = apiserver::start(config, store.client(), stop.clone()).await?;
     server.described().await;
     Ok((store, server))
 }

@@ -33,13 +33,34 @@ const VOLUME: &str = "kube-api-access-";
 /// `WarnOnlyBoundTokenExpirationSeconds`.
 const TOKEN_LIFETIME_S: i64 = 3_607;
 
-pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Result<(), Status> {
+/// When the plugin acts.
+#[derive(Clone, Copy)]
+pub(crate) enum When {
+    Always,
+    /// Under envtest no controller makes the accounts that every pod would need.
+    AccountsAreMade,
+}
+
+impl When {
+    fn holds(self, attributes: &Attributes<'_>, spec: PodSpec<'_>) -> bool {
+        let cacher = &attributes.environment.cacher;
+        let exists =
+            |namespace, name| cacher.core_object("serviceaccounts", &item(namespace, name)).is_some();
+        // A controller manager that has just started may make a pod before the first default account.
+        let is_controller = attributes.caller.name.starts_with("system:serviceaccount:kube-system:");
+        matches!(self, When::Always)
+            || exists("kube-system", DEFAULT)
+            || is_controller && exists(attributes.namespace, spec.service_account_name())
+    }
+}
+
+pub(crate) async fn admit(attributes: &Attributes<'_>, when: When, pod: &mut Value) -> Result<(), Status> {
     let spec = Pod::of(pod).spec();
-    if !attributes.creates(PODS) || !spec.is_set() {
+    if !attributes.creates(PODS) || !spec.is_set() || !when.holds(attributes, spec) {
         return Ok(());
     }
     if meta::of(pod).annotation(MIRROR).is_some() {
-        return check(attributes, pod).await;
+        return check(attributes, when, pod).await;
     }
     let name =
         Some(spec.service_account_name()).filter(|name| !name.is_empty()).unwrap_or(DEFAULT).to_owned();
@@ -61,12 +82,12 @@ pub(crate) async fn admit(attributes: &Attributes<'_>, pod: &mut Value) -> Resul
 }
 
 /// Later plugins and webhooks may have changed the account or the secrets.
-pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<(), Status> {
+pub(crate) async fn check(attributes: &Attributes<'_>, when: When, pod: &Value) -> Result<(), Status> {
+    let spec = Pod::of(pod).spec();
     let adds_ephemeral = attributes.is(Operation::Update, PODS, "ephemeralcontainers");
-    if !adds_ephemeral && !attributes.creates(PODS) {
+    if !adds_ephemeral && !attributes.creates(PODS) || !when.holds(attributes, spec) {
         return Ok(());
     }
-    let spec = Pod::of(pod).spec();
     if !adds_ephemeral && meta::of(pod).annotation(MIRROR).is_some() {
         return secrets::forbidden_in_mirror(spec).map_or(Ok(()), |why| Err(attributes.forbidden(why)));
     }
