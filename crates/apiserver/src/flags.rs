@@ -8,7 +8,6 @@
 mod api;
 mod audit;
 mod authorization;
-mod command_line;
 mod emulation;
 mod identity;
 mod inert;
@@ -31,8 +30,15 @@ use std::time::Duration;
 use apiconfig::config::AuthorizationMode;
 use apiconfig::{Config, ConfigError, Egress, go_duration};
 use clap::{CommandFactory, FromArgMatches, Parser};
+use goflags::GoBool;
 
 use logging::LogOptions;
+
+/// Flags without which the server would be less secure than its operator believes.
+const REFUSED: &[(&str, &str)] = &[(
+    "basic-auth-file",
+    "basic authentication was removed in Kubernetes 1.19; use client certificates, OIDC or --token-auth-file",
+)];
 
 static VERSION: LazyLock<String> = LazyLock::new(apimachinery::version::git_version);
 
@@ -187,7 +193,7 @@ impl Flags {
     ) -> Result<Flags, clap::Error> {
         let mut command = Flags::command();
         command.build();
-        let words = command_line::normalize(&command, arguments)?;
+        let words = goflags::normalize(&command, REFUSED, arguments)?;
         let flags = Flags::from_arg_matches(&command.try_get_matches_from_mut(words)?)?;
         warnings.extend_from_slice(&flags.inert.0);
         Ok(flags)
@@ -281,26 +287,6 @@ impl Flags {
             return (self.tls_cert_file.clone(), self.tls_private_key_file.clone());
         }
         (Some(self.cert_dir.join("apiserver.crt")), Some(self.cert_dir.join("apiserver.key")))
-    }
-}
-
-/// A boolean as Go's flag package reads it.
-#[derive(Debug, Clone, Copy)]
-struct GoBool(bool);
-
-#[derive(Debug, thiserror::Error)]
-#[error("invalid boolean value")]
-struct InvalidBool;
-
-impl std::str::FromStr for GoBool {
-    type Err = InvalidBool;
-
-    fn from_str(text: &str) -> Result<GoBool, InvalidBool> {
-        match text {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(GoBool(true)),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(GoBool(false)),
-            _ => Err(InvalidBool),
-        }
     }
 }
 

@@ -1,7 +1,7 @@
-//! The HTTPS server of the scheduler command: `/healthz`, `/livez`, `/readyz`, `/metrics` and `/configz`.
+//! The HTTPS server of a component: `/healthz`, `/livez`, `/readyz`, `/metrics` and `/configz`.
 //!
 //! Invariants: at most `CONNECTIONS_MAX` connections, each with a deadline for its handshake and every request; only
-//! GET and HEAD. Not here: authorization (access.rs), the content of the pages (monitor.rs).
+//! GET and HEAD. Not here: authorization (access.rs), the content of the pages.
 
 mod access;
 mod certificate;
@@ -19,7 +19,6 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use kubeclient::Client;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -27,8 +26,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::monitor::Monitor;
-use access::{Authorizer, Refusal};
+pub(crate) use access::Authorizer;
+use access::Refusal;
 
 const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,49 +42,59 @@ pub(crate) struct Options {
     pub(crate) key_pair: Option<(PathBuf, PathBuf)>,
     /// Signs certificates of clients.
     pub(crate) client_ca: Option<PathBuf>,
-    /// Paths that need no permission; one that ends in `*` stands for all that begin so.
-    pub(crate) always_allow_paths: Vec<String>,
+}
+
+/// The name of a check, and whether it passes.
+pub type Check = (&'static str, bool);
+
+/// What a component shows on its port.
+pub trait Content: Send + Sync + 'static {
+    /// All of them decide about readiness, and the first one about liveness.
+    fn checks(&self) -> Vec<Check>;
+
+    /// In the text format of Prometheus. Those of the process are added.
+    fn metrics(&self) -> Vec<u8>;
+
+    /// For `/configz`.
+    fn configuration(&self) -> Option<Value>;
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BindError {
+pub enum BindError {
     #[error(transparent)]
     Tls(#[from] certificate::TlsError),
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
 }
 
-pub(crate) struct Server {
+pub struct Server {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     pages: Arc<Pages>,
 }
 
 struct Pages {
-    monitor: Monitor,
+    content: Box<dyn Content>,
     access: Authorizer,
-    configuration: Value,
 }
 
 impl Server {
     pub(crate) async fn bind(
         options: Options,
-        client: Client,
-        monitor: Monitor,
-        configuration: Value,
+        access: Authorizer,
+        content: Box<dyn Content>,
     ) -> Result<Server, BindError> {
         let tls = certificate::tls(&options)?;
         let address = SocketAddr::new(options.address, options.port);
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|source| BindError::Listen { address, source })?;
-        let access = Authorizer::new(client, options.always_allow_paths);
-        let pages = Arc::new(Pages { monitor, access, configuration });
+        let pages = Arc::new(Pages { content, access });
         Ok(Server { listener, acceptor: TlsAcceptor::from(tls), pages })
     }
 
     /// Serves until `shutdown`.
-    pub(crate) async fn serve(self, shutdown: CancellationToken) {
-        let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("scheduler"));
+    pub async fn serve(self, shutdown: CancellationToken) {
+        let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("metrics and health"));
         if let Ok(address) = self.listener.local_addr() {
             info!(%address, "serving metrics and health");
         }
@@ -166,21 +175,24 @@ impl Pages {
             .is_some_and(|query| query.split('&').any(|part| part.starts_with("verbose")));
         match path {
             "/metrics" => {
-                answer(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", self.monitor.page())
+                let page = [self.content.metrics(), crate::process::metrics().into_bytes()].concat();
+                answer(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
             }
-            "/configz" => answer(StatusCode::OK, "application/json", self.configuration.to_string()),
-            _ => health(&self.monitor, path, is_verbose),
+            "/configz" => match self.content.configuration() {
+                Some(configuration) => answer(StatusCode::OK, "application/json", configuration.to_string()),
+                None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            },
+            _ => health(&self.content.checks(), path, is_verbose),
         }
     }
 }
 
 /// `/healthz`, `/livez`, `/readyz` and one check of these, such as `/readyz/shutdown`.
-fn health(monitor: &Monitor, path: &str, is_verbose: bool) -> Answer {
+fn health(checks: &[Check], path: &str, is_verbose: bool) -> Answer {
     let mut parts = path.trim_matches('/').splitn(2, '/');
     let (page, wanted) = (parts.next().unwrap_or_default(), parts.next());
-    let checks = monitor.checks();
     let checks = match page {
-        "readyz" => &checks[..],
+        "readyz" => checks,
         "healthz" | "livez" => &checks[..1],
         _ => return text(StatusCode::NOT_FOUND, "404 page not found\n"),
     };
@@ -211,56 +223,22 @@ mod tests {
 
     use super::*;
 
-    async fn read(monitor: &Monitor, path: &str, is_verbose: bool) -> (u16, String) {
-        let answer = health(monitor, path, is_verbose);
+    async fn read(checks: &[Check], path: &str, is_verbose: bool) -> (u16, String) {
+        let answer = health(checks, path, is_verbose);
         let code = answer.status().as_u16();
         let body = answer.into_body().collect().await.unwrap().to_bytes();
         (code, String::from_utf8(body.to_vec()).unwrap())
     }
 
     #[tokio::test]
-    async fn an_instance_is_ready_while_it_waits_and_once_it_knows_the_cluster() {
-        let monitor = Monitor::default();
-        assert_eq!(read(&monitor, "/readyz", false).await, (200, "ok".to_owned()));
-        let leading = monitor.lead();
-        let (code, body) = read(&monitor, "/readyz", false).await;
-        assert!(code == 500 && body.contains("[-]sched-handler-sync failed"), "{body}");
-        assert_eq!(read(&monitor, "/livez", false).await.0, 200);
-        monitor.set_synced();
-        let verbose = "[+]ping ok\n[+]shutdown ok\n[+]sched-handler-sync ok\nreadyz check passed\n";
-        assert_eq!(read(&monitor, "/readyz", true).await, (200, verbose.to_owned()));
-        assert_eq!(read(&monitor, "/readyz/shutdown", false).await.0, 200);
-        assert_eq!(read(&monitor, "/other", false).await.0, 404);
-        drop(leading);
-    }
-
-    #[test]
-    fn metrics_have_the_names_that_dashboards_read() {
-        let monitor = Monitor::default();
-        monitor.attempted("unschedulable", "default-scheduler", Duration::from_millis(3));
-        monitor.requested("api:6443", "GET", "200", Duration::from_millis(3));
-        monitor.durations().took(
-            crate::plugins::ExtensionPoint::Filter,
-            "Success",
-            "p",
-            std::time::Instant::now(),
-        );
-        monitor.set_queue(
-            crate::queue::Counts { active: 2, ..Default::default() },
-            &[("NodeName", 1)].into(),
-            "p",
-        );
-        let page = String::from_utf8(monitor.page()).unwrap();
-        for line in [
-            "scheduler_schedule_attempts_total{profile=\"default-scheduler\",result=\"unschedulable\"} 1",
-            "scheduler_framework_extension_point_duration_seconds_count{extension_point=\"Filter\",profile=\"p\",status=\"Success\"} 1",
-            "scheduler_pending_pods{queue=\"active\"} 2",
-            "scheduler_unschedulable_pods{plugin=\"NodeName\",profile=\"p\"} 1",
-            "rest_client_requests_total{code=\"200\",host=\"api:6443\",method=\"GET\"} 1",
-            "leader_election_master_status{name=\"kube-scheduler\"} 0",
-        ] {
-            assert!(page.lines().any(|found| found == line), "{line} is not in\n{page}");
-        }
-        assert!(page.contains("\nprocess_resident_memory_bytes "));
+    async fn readiness_has_all_checks_and_liveness_the_first() {
+        let failing = [("ping", true), ("shutdown", true), ("sync", false)];
+        let (code, body) = read(&failing, "/readyz", false).await;
+        assert!(code == 500 && body.contains("[-]sync failed"), "{body}");
+        assert_eq!(read(&failing, "/livez", false).await, (200, "ok".to_owned()));
+        assert_eq!(read(&failing, "/readyz/shutdown", false).await.0, 200);
+        assert_eq!(read(&failing, "/other", false).await.0, 404);
+        let verbose = "[+]ping ok\n[+]shutdown ok\nreadyz check passed\n";
+        assert_eq!(read(&failing[..2], "/readyz", true).await, (200, verbose.to_owned()));
     }
 }

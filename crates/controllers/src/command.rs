@@ -2,13 +2,19 @@
 //!
 //! Invariants: a failure is one line on standard error and exit status 1; flags are checked before anything starts.
 
+mod inert;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use apimachinery::Value;
 use clap::Parser;
-use kubeclient::{Client, KubeConfig, Transport};
+use component::{Check, Common, Content};
+use futures_util::future::OptionFuture;
+use goflags::GoBool;
+use kubeclient::{Client, Transport};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::signer::Signer;
@@ -17,18 +23,17 @@ use crate::nodes::node_ipam::PodRanges;
 use crate::registry::Selection;
 use crate::run::{Config, run};
 
+/// Source: kube-controller-manager's default.
+const SECURE_PORT: u16 = 10_257;
+
 #[derive(Debug, Parser)]
 #[command(
     name = "binnacle controllers",
     about = "Workloads, endpoints, nodes, volumes, quotas, certificates, garbage collection; simulated nodes"
 )]
 struct Flags {
-    /// Kubeconfig file [default: those in KUBECONFIG, else ~/.kube/config]
-    #[arg(long)]
-    kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: its current context]
-    #[arg(long)]
-    context: Option<String>,
+    #[command(flatten)]
+    common: Common,
     /// Name of this instance in the Lease [default: controllers-PID]
     #[arg(long)]
     identity: Option<String>,
@@ -44,6 +49,12 @@ struct Flags {
     /// Ranges like 10.244.0.0/16 that nodes get the addresses of their pods from [default: nodes keep their podCIDR]
     #[arg(long, default_value = "", hide_default_value = true)]
     cluster_cidr: PodRanges,
+    /// With false, nodes keep their podCIDR in spite of --cluster-cidr
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
+    allocate_node_cidrs: GoBool,
+    /// With false, the garbage collector does not run
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
+    enable_garbage_collector: GoBool,
     /// CA certificate that signs approved certificate signing requests
     #[arg(long, requires = "cluster_signing_key_file")]
     cluster_signing_cert_file: Option<PathBuf>,
@@ -53,7 +64,7 @@ struct Flags {
     /// Each controller acts as its own service account in kube-system [default: if the API server issues and accepts
     /// their tokens]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    use_service_account_credentials: Option<bool>,
+    use_service_account_credentials: Option<GoBool>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -63,11 +74,31 @@ struct ReadError {
     source: std::io::Error,
 }
 
+/// The process is healthy while it answers: a task that fails ends it.
+struct Pages;
+
+impl Content for Pages {
+    fn checks(&self) -> Vec<Check> {
+        vec![("ping", true)]
+    }
+
+    fn metrics(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn configuration(&self) -> Option<Value> {
+        None
+    }
+}
+
 /// Runs until SIGTERM or SIGINT.
 #[expect(clippy::print_stderr, reason = "the command's answer")]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
-    let program = OsString::from("binnacle controllers");
-    let flags = Flags::parse_from(std::iter::once(program).chain(arguments));
+    // For other flags, an empty value is the default. Here it selects nothing.
+    let selecting_nothing =
+        |word: OsString| if word == "--controllers=" { "--controllers=,".into() } else { word };
+    let arguments = arguments.into_iter().map(selecting_nothing).collect();
+    let flags = component::parse(arguments, inert::ROWS).unwrap_or_else(|error| error.exit());
     match start(flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -78,7 +109,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 }
 
 fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
-    let kubeconfig = KubeConfig::find(flags.kubeconfig.as_deref())?;
+    let endpoint = flags.common.endpoint(None)?;
     let read = |path: &Option<PathBuf>| -> Result<Option<String>, ReadError> {
         let Some(path) = path else { return Ok(None) };
         let text = std::fs::read_to_string(path);
@@ -93,22 +124,29 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
         alone: false,
         root_ca_pem,
         signer,
-        controllers: flags.controllers,
-        pod_ranges: flags.cluster_cidr,
+        controllers: match flags.enable_garbage_collector {
+            GoBool(true) => flags.controllers,
+            GoBool(false) => format!("{},-garbage-collector-controller", flags.controllers).parse()?,
+        },
+        pod_ranges: if flags.allocate_node_cidrs.0 { flags.cluster_cidr } else { PodRanges::default() },
         identities: match flags.use_service_account_credentials {
             None => Identities::Detect,
-            Some(true) => Identities::ServiceAccounts,
-            Some(false) => Identities::Shared,
+            Some(GoBool(true)) => Identities::ServiceAccounts,
+            Some(GoBool(false)) => Identities::Shared,
         },
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let transport = Transport::connect(kubeconfig.endpoint(flags.context.as_deref())?)?;
+        let transport = Transport::connect(endpoint)?;
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, "binnacle-controllers");
         let nodes = simulator::run(client.clone(), &identity, false, flags.nodes, shutdown.clone());
-        futures_util::future::join(nodes, run(client.clone(), config, shutdown)).await;
+        // Only on request: the simulated nodes may run beside a kube-controller-manager, which needs the port.
+        let default_port = if flags.common.has_bind_address() { SECURE_PORT } else { 0 };
+        let server = flags.common.server(default_port, &client, Pages).await?;
+        let served = OptionFuture::from(server.map(|server| server.serve(shutdown.clone())));
+        tokio::join!(nodes, served, run(client.clone(), config, shutdown));
         Ok(())
     })
 }

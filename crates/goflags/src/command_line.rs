@@ -8,29 +8,25 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 
-/// Flags without which the server would be less secure than its operator believes.
-const REFUSED: &[(&str, &str)] = &[(
-    "basic-auth-file",
-    "basic authentication was removed in Kubernetes 1.19; use client certificates, OIDC or --token-auth-file",
-)];
-
-/// The program's name, then each flag as one word `--name=value`. `command` must be built.
-pub(super) fn normalize(
+/// The program's name, then each flag as one word `--name=value`. `command` must be built. `refused` has the names of
+/// flags that are an error, each with the reason.
+pub fn normalize(
     command: &Command,
+    refused: &[(&str, &str)],
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<Vec<OsString>, clap::Error> {
-    let mut words = vec![OsString::from("kube-apiserver")];
+    let mut words = vec![OsString::from(command.get_bin_name().unwrap_or(command.get_name()))];
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         let Some((name, value)) = argument.to_str().and_then(split_flag) else {
             words.push(argument);
             continue;
         };
-        if let Some((_, why)) = REFUSED.iter().find(|(refused, _)| *refused == name) {
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, format!("--{name}: {why}")));
+        if let Some((_, why)) = refused.iter().find(|(refused, _)| *refused == name) {
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, format!("--{name}: {why}\n")));
         }
         let Some(flag) = command.get_arguments().find(|flag| is_named(flag, &name)) else {
-            return Err(clap::Error::raw(ErrorKind::UnknownArgument, format!("unknown flag: --{name}")));
+            return Err(clap::Error::raw(ErrorKind::UnknownArgument, format!("unknown flag: --{name}\n")));
         };
         let needs_value = flag.get_num_args().is_some_and(|count| count.min_values() > 0);
         let value = value.map(OsString::from).or_else(|| needs_value.then(|| arguments.next()).flatten());
@@ -53,7 +49,7 @@ pub(super) fn normalize(
 fn is_named(flag: &Arg, name: &str) -> bool {
     flag.get_long() == Some(name)
         || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
-        || (name == "h" && flag.get_short() == Some('h'))
+        || flag.get_short().is_some_and(|short| name.chars().eq([short]))
 }
 
 /// `--name=value`, `--name`, the same with one dash, or `-v2`.

@@ -4,24 +4,34 @@
 //! before anything starts. A flag wins over the file.
 
 use std::ffi::OsString;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use apimachinery::Value;
 use clap::Parser;
+use component::{Check, Common, Content};
 use futures_util::future::OptionFuture;
-use kubeclient::{Client, KubeConfig, Transport};
+use goflags::GoBool;
+use goflags::inert::{Row, Same};
+use kubeclient::{Client, Transport};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
+use crate::configuration::RequestRate;
 use crate::monitor::Monitor;
-use crate::server::{self, Server};
 use crate::throttle::{counted, throttled};
-use crate::{Config, ConfigurationError, Settings};
+use crate::{Config, Settings};
 
 /// Source: kube-scheduler's default.
 const SECURE_PORT: u16 = 10_259;
+/// For one of the flags about the rate of requests without the other. Source: kube-scheduler's defaults.
+const RATE: RequestRate = RequestRate { per_second: 50.0, burst: 100.0 };
+
+const INERT: &[Row] = &[(
+    "pod-max-in-unschedulable-pods-duration",
+    Same::Values(&["5m"]),
+    "a pod is tried again after 5 minutes at the latest",
+)];
 
 #[derive(Debug, Parser)]
 #[command(name = "binnacle scheduler", about = "Places pods on nodes")]
@@ -29,15 +39,35 @@ struct Flags {
     /// Configuration file: KubeSchedulerConfiguration of kubescheduler.config.k8s.io/v1
     #[arg(long)]
     config: Option<PathBuf>,
-    /// Kubeconfig file [default: that of the configuration, else those in KUBECONFIG, else ~/.kube/config]
-    #[arg(long)]
-    kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: its current context]
-    #[arg(long)]
-    context: Option<String>,
+    #[command(flatten)]
+    common: Common,
     /// Take turns with other instances through a Lease [default: true]
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
-    leader_elect: Option<bool>,
+    leader_elect: Option<GoBool>,
+    /// How long others wait for a leader that does not renew the Lease [default: 15s]
+    #[arg(long, value_parser = duration::parse)]
+    leader_elect_lease_duration: Option<Duration>,
+    /// How long a leader tries to renew it [default: 10s]
+    #[arg(long, value_parser = duration::parse)]
+    leader_elect_renew_deadline: Option<Duration>,
+    /// Time between two attempts [default: 2s]
+    #[arg(long, value_parser = duration::parse)]
+    leader_elect_retry_period: Option<Duration>,
+    /// Name of the Lease [default: kube-scheduler]
+    #[arg(long)]
+    leader_elect_resource_name: Option<String>,
+    /// Namespace of the Lease [default: kube-system]
+    #[arg(long)]
+    leader_elect_resource_namespace: Option<String>,
+    /// Requests per second to the API server [default: no limit]
+    #[arg(long)]
+    kube_api_qps: Option<f64>,
+    /// Requests that may be sent at once after a pause
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    kube_api_burst: Option<u32>,
+    /// Write the complete configuration into this file, and end
+    #[arg(long)]
+    write_config_to: Option<PathBuf>,
     /// Only pods that name this scheduler are placed [default: default-scheduler]
     #[arg(long)]
     scheduler_name: Option<String>,
@@ -48,31 +78,12 @@ struct Flags {
     /// Share of nodes to look at, in percent; 0 depends on the size of the cluster [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100))]
     percentage_of_nodes_to_score: Option<u8>,
-    /// Port of metrics and health, with HTTPS; 0 serves nothing [default: 10259, if it is free]
-    #[arg(long)]
-    secure_port: Option<u16>,
-    /// Address of that port
-    #[arg(long, default_value = "0.0.0.0")]
-    bind_address: IpAddr,
-    /// Certificate for it, with its intermediates [default: one of its own]
-    #[arg(long, requires = "tls_private_key_file")]
-    tls_cert_file: Option<PathBuf>,
-    /// Key of that certificate
-    #[arg(long, requires = "tls_cert_file")]
-    tls_private_key_file: Option<PathBuf>,
-    /// CA of clients that show a certificate
-    #[arg(long)]
-    client_ca_file: Option<PathBuf>,
-    /// Paths that everybody may read. For others the API server is asked
-    #[arg(long, value_delimiter = ',', default_value = "/healthz,/readyz,/livez")]
-    authorization_always_allow_paths: Vec<String>,
 }
 
 /// Runs until SIGTERM or SIGINT.
 #[expect(clippy::print_stderr, reason = "the command's answer")]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
-    let program = OsString::from("binnacle scheduler");
-    let flags = Flags::parse_from(std::iter::once(program).chain(arguments));
+    let flags = component::parse(arguments, INERT).unwrap_or_else(|error| error.exit());
     match start(flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -82,7 +93,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn settings(flags: &Flags) -> Result<Settings, ConfigurationError> {
+fn settings(flags: &Flags) -> Result<Settings, Box<dyn std::error::Error>> {
     let mut settings = flags.config.as_deref().map(Settings::read).transpose()?.unwrap_or_default();
     if let Some(name) = &flags.scheduler_name {
         settings.rename(name)?;
@@ -90,49 +101,60 @@ fn settings(flags: &Flags) -> Result<Settings, ConfigurationError> {
     if let Some(percentage) = flags.percentage_of_nodes_to_score {
         settings.set_percentage_of_nodes_to_score(percentage.into());
     }
-    if let Some(elect) = flags.leader_elect {
+    if let Some(GoBool(elect)) = flags.leader_elect {
         settings.set_leader_elect(elect);
+    }
+    if let Some(election) = &mut settings.election {
+        election.lease_duration = flags.leader_elect_lease_duration.unwrap_or(election.lease_duration);
+        election.renew_deadline = flags.leader_elect_renew_deadline.unwrap_or(election.renew_deadline);
+        election.retry_period = flags.leader_elect_retry_period.unwrap_or(election.retry_period);
+        flags.leader_elect_resource_name.iter().for_each(|name| election.name.clone_from(name));
+        flags.leader_elect_resource_namespace.iter().for_each(|name| election.namespace.clone_from(name));
+        if election.lease_duration <= election.renew_deadline || election.retry_period.is_zero() {
+            return Err(
+                "the lease duration must be longer than the renew deadline, and the retry period above 0"
+                    .into(),
+            );
+        }
+    }
+    if flags.kube_api_qps.is_some() || flags.kube_api_burst.is_some() {
+        let known = settings.request_rate.unwrap_or(RATE);
+        let per_second = flags.kube_api_qps.unwrap_or(known.per_second);
+        let burst = flags.kube_api_burst.map_or(known.burst, f64::from);
+        settings.request_rate = (per_second > 0.0).then_some(RequestRate { per_second, burst });
     }
     Ok(settings)
 }
 
-/// The server of metrics and health, unless it is switched off. A default port that is taken is no reason to fail:
-/// several instances may run on a machine.
-async fn server(
-    flags: &Flags,
-    client: &Client,
-    monitor: &Monitor,
+struct Pages {
+    monitor: Monitor,
     configuration: Value,
-) -> Result<Option<Server>, server::BindError> {
-    let port = flags.secure_port.unwrap_or(SECURE_PORT);
-    if port == 0 {
-        return Ok(None);
+}
+
+impl Content for Pages {
+    fn checks(&self) -> Vec<Check> {
+        self.monitor.checks().into()
     }
-    let port_is_default =
-        flags.secure_port.is_none() && flags.tls_cert_file.is_none() && flags.client_ca_file.is_none();
-    let options = server::Options {
-        address: flags.bind_address,
-        port,
-        key_pair: flags.tls_cert_file.clone().zip(flags.tls_private_key_file.clone()),
-        client_ca: flags.client_ca_file.clone(),
-        always_allow_paths: flags.authorization_always_allow_paths.clone(),
-    };
-    match Server::bind(options, client.clone(), monitor.clone(), configuration).await {
-        Err(error) if port_is_default => {
-            warn!(%error, "metrics and health are not served; name another port with --secure-port");
-            Ok(None)
-        }
-        other => other.map(Some),
+
+    fn metrics(&self) -> Vec<u8> {
+        self.monitor.page()
+    }
+
+    fn configuration(&self) -> Option<Value> {
+        Some(self.configuration.clone())
     }
 }
 
 fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     let settings = settings(&flags)?;
-    let kubeconfig = KubeConfig::find(flags.kubeconfig.as_deref().or(settings.kubeconfig.as_deref()))?;
+    if let Some(path) = &flags.write_config_to {
+        let written = std::fs::write(path, format!("{:#}\n", settings.to_value()["componentconfig"]));
+        return written.map_err(|error| format!("cannot write {}: {error}", path.display()).into());
+    }
+    let endpoint = flags.common.endpoint(settings.kubeconfig.as_deref())?;
     let identity = flags.identity.clone().unwrap_or_else(|| format!("scheduler-{}", std::process::id()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let endpoint = kubeconfig.endpoint(flags.context.as_deref())?;
         let host = endpoint.servers.first().cloned().unwrap_or_default();
         let monitor = Monitor::default();
         let mut transport = counted(Transport::connect(endpoint)?, monitor.clone(), &host);
@@ -142,7 +164,8 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, "binnacle-scheduler");
-        let server = server(&flags, &client, &monitor, settings.to_value()).await?;
+        let pages = Pages { monitor: monitor.clone(), configuration: settings.to_value() };
+        let server = flags.common.server(SECURE_PORT, &client, pages).await?;
         let serving = CancellationToken::new();
         let stopping = monitor.clone();
         let config = Config { identity, settings, monitor, ..Config::default() };

@@ -13,7 +13,6 @@ mod extender;
 mod monitor;
 mod records;
 mod scheduling;
-mod server;
 mod throttle;
 mod watches;
 mod writer;

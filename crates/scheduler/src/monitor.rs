@@ -278,8 +278,7 @@ impl Monitor {
             format!(
                 "# HELP leader_election_master_status Whether this instance leads.\n\
                  # TYPE leader_election_master_status gauge\n\
-                 leader_election_master_status{{name=\"kube-scheduler\"}} {is_leading}\n{}",
-                process()
+                 leader_election_master_status{{name=\"kube-scheduler\"}} {is_leading}\n"
             )
             .as_bytes(),
         );
@@ -294,30 +293,47 @@ fn set(gauges: &IntGaugeVec, labels: &[&str], count: usize) -> bool {
     changed
 }
 
-/// Processor time and memory from Linux' /proc, under the names of Prometheus' libraries.
-fn process() -> String {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The second field is the name in parentheses. It may contain any character.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let field =
-        |number: usize| fields.get(number - 3).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
-    let system = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let booted = system.lines().find_map(|line| line.strip_prefix("btime "));
-    let booted_s: f64 = booted.and_then(|text| text.trim().parse().ok()).unwrap_or(0.0);
-    let files = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-    let mut page = String::new();
-    for (name, kind, help, value) in [
-        ("process_cpu_seconds_total", "counter", "Processor time.", (field(14) + field(15)) / 100.0),
-        ("process_resident_memory_bytes", "gauge", "Resident memory.", field(24) * 4096.0),
-        (
-            "process_start_time_seconds",
-            "gauge",
-            "Start, in seconds since 1970.",
-            booted_s + field(22) / 100.0,
-        ),
-        ("process_open_fds", "gauge", "Open files.", f64::from(u32::try_from(files).unwrap_or(u32::MAX))),
-    ] {
-        page.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_is_ready_while_it_waits_and_once_it_knows_the_cluster() {
+        let monitor = Monitor::default();
+        let is_ready = || monitor.checks().iter().all(|(_, passes)| *passes);
+        assert!(is_ready());
+        let _leading = monitor.lead();
+        assert!(!is_ready());
+        monitor.set_synced();
+        assert!(is_ready());
     }
-    page
+
+    #[test]
+    fn metrics_have_the_names_that_dashboards_read() {
+        let monitor = Monitor::default();
+        monitor.attempted("unschedulable", "default-scheduler", Duration::from_millis(3));
+        monitor.requested("api:6443", "GET", "200", Duration::from_millis(3));
+        monitor.durations().took(
+            crate::plugins::ExtensionPoint::Filter,
+            "Success",
+            "p",
+            std::time::Instant::now(),
+        );
+        monitor.set_queue(
+            crate::queue::Counts { active: 2, ..Default::default() },
+            &[("NodeName", 1)].into(),
+            "p",
+        );
+        let page = String::from_utf8(monitor.page()).unwrap();
+        for line in [
+            "scheduler_schedule_attempts_total{profile=\"default-scheduler\",result=\"unschedulable\"} 1",
+            "scheduler_framework_extension_point_duration_seconds_count{extension_point=\"Filter\",profile=\"p\",status=\"Success\"} 1",
+            "scheduler_pending_pods{queue=\"active\"} 2",
+            "scheduler_unschedulable_pods{plugin=\"NodeName\",profile=\"p\"} 1",
+            "rest_client_requests_total{code=\"200\",host=\"api:6443\",method=\"GET\"} 1",
+            "leader_election_master_status{name=\"kube-scheduler\"} 0",
+        ] {
+            assert!(page.lines().any(|found| found == line), "{line} is not in\n{page}");
+        }
+    }
 }

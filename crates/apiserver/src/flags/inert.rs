@@ -1,28 +1,9 @@
 //! Flags of kube-apiserver that change nothing here, because they tune or enable parts that this server lacks.
-//!
-//! Invariant: a value is named in the log, with what happens instead, unless it describes what the server does anyway.
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
+use goflags::inert::Same::{Any, AnySwitch, Switch, Values};
+use goflags::inert::{self, NONE, Row, Same};
 
-use super::GoBool;
-
-pub(super) const HEADING: &str = "Flags without effect";
-
-/// The values that describe what this server does.
-#[derive(Clone, Copy)]
-enum Same {
-    /// Of a boolean flag.
-    Switch(bool),
-    Values(&'static [&'static str]),
-    /// The flag makes no difference that a client of kube-apiserver could see.
-    Any,
-    AnySwitch,
-}
-
-use Same::{Any, AnySwitch, Switch, Values};
-use apiconfig::go_duration;
-
-const NONE: Same = Values(&[]);
 const ZERO: Same = Values(&["0"]);
 const AUDIT_QUEUE: &str = "audit events are written to the log within 10 ms, without a limit on their rate";
 const ELECTION: &str = "there is no coordinated leader election";
@@ -34,8 +15,7 @@ const STORE_METRICS: &str = "the store is not polled for metrics; it serves its 
 const UNUSED: &str = "kube-apiserver does not use it either";
 const WATCH_CACHE: &str = "every kind is cached, with a history of the server's own size";
 
-/// Name, the values that cause no warning, and what happens whatever the value.
-const ROWS: &[(&str, Same, &str)] = &[
+const ROWS: &[Row] = &[
     ("alsologtostderr", AnySwitch, LOG),
     ("apiserver-count", Values(&["1"]), "each server adds its own address to the Service kubernetes"),
     ("audit-log-batch-max-size", Values(&["1"]), AUDIT_QUEUE),
@@ -103,16 +83,7 @@ pub(super) struct InertFlags(pub(super) Vec<String>);
 
 impl clap::Args for InertFlags {
     fn augment_args(command: Command) -> Command {
-        command.args(ROWS.iter().map(|(name, same, instead)| {
-            let argument =
-                Arg::new(*name).long(*name).help(*instead).help_heading(HEADING).value_name("VALUE");
-            match same {
-                Switch(_) | AnySwitch => {
-                    argument.num_args(0..=1).require_equals(true).default_missing_value("true")
-                }
-                Values(_) | Any => argument,
-            }
-        }))
+        command.args(inert::arguments(ROWS))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -122,27 +93,11 @@ impl clap::Args for InertFlags {
 
 impl clap::FromArgMatches for InertFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<InertFlags, clap::Error> {
-        let warning = |(name, same, instead): &(&str, Same, &str)| {
-            let value = matches.get_one::<String>(name).filter(|value| !same.includes(value))?;
-            Some(format!("--{name}={value} has no effect: {instead}"))
-        };
-        Ok(InertFlags(ROWS.iter().filter_map(warning).collect()))
+        Ok(InertFlags(inert::warnings(ROWS, matches)))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         *self = InertFlags::from_arg_matches(matches)?;
         Ok(())
-    }
-}
-
-impl Same {
-    fn includes(self, value: &str) -> bool {
-        match self {
-            Switch(same) => value.parse().is_ok_and(|GoBool(value)| value == same),
-            Values(same) => same.iter().any(|same| {
-                *same == value || go_duration(same).is_ok_and(|same| go_duration(value) == Ok(same))
-            }),
-            Any | AnySwitch => true,
-        }
     }
 }

@@ -7,7 +7,7 @@ use apiconfig::feature_gates::{self, Gate, Support};
 use apimachinery::version::Release;
 use clap::CommandFactory;
 
-use super::{Flags, inert};
+use super::Flags;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --lib flags::page";
 
@@ -36,7 +36,7 @@ instead. A value that describes what the server does anyway causes no warning.
     for flag in flags {
         let (name, help) =
             (flag.get_long().unwrap(), flag.get_help().unwrap().to_string().replace('|', "\\|"));
-        if flag.get_help_heading() == Some(inert::HEADING) {
+        if flag.get_help_heading() == Some(goflags::inert::HEADING) {
             writeln!(without_effect, "| `--{name}` | {help} |").unwrap();
             continue;
         }
@@ -44,8 +44,12 @@ instead. A value that describes what the server does anyway causes no warning.
         let default = default.map(|value| format!("`{}`", value.display())).unwrap_or_default();
         writeln!(page, "| `--{name}` | {default} | {help} |").unwrap();
     }
-    writeln!(page, "\n## {}\n\n| flag | what happens |\n|---|---|\n{without_effect}", inert::HEADING)
-        .unwrap();
+    writeln!(
+        page,
+        "\n## {}\n\n| flag | what happens |\n|---|---|\n{without_effect}",
+        goflags::inert::HEADING
+    )
+    .unwrap();
     page + &gates()
 }
 

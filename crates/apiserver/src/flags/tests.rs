@@ -41,7 +41,7 @@ fn every_flag_of_kube_apiserver_is_known() {
         include_str!("upstream.txt").lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(names.len(), 171);
     for name in names {
-        assert!(command_line::normalize(&command, [format!("--{name}=1").into()]).is_ok(), "{name}");
+        assert!(goflags::normalize(&command, REFUSED, [format!("--{name}=1").into()]).is_ok(), "{name}");
     }
 }
 

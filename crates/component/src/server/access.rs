@@ -18,9 +18,11 @@ pub(super) struct User {
     groups: Vec<String>,
 }
 
-pub(super) struct Authorizer {
-    client: Client,
-    always_allow_paths: Vec<String>,
+pub(crate) struct Authorizer {
+    pub(crate) authenticating: Client,
+    pub(crate) authorizing: Client,
+    /// Paths that need no permission; one that ends in `*` stands for all that begin so.
+    pub(crate) always_allow_paths: Vec<String>,
 }
 
 pub(super) struct Refusal {
@@ -54,10 +56,6 @@ impl User {
 }
 
 impl Authorizer {
-    pub(super) fn new(client: Client, always_allow_paths: Vec<String>) -> Authorizer {
-        Authorizer { client, always_allow_paths }
-    }
-
     fn is_always_allowed(&self, path: &str) -> bool {
         self.always_allow_paths.iter().any(|open| match open.strip_suffix('*') {
             Some(start) => path.starts_with(start),
@@ -90,7 +88,7 @@ impl Authorizer {
             "spec": {"user": user.name, "groups": user.groups,
                 "nonResourceAttributes": {"path": path, "verb": verb}},
         });
-        let answer = self.review("authorization.k8s.io", "subjectaccessreviews", &review).await?;
+        let answer = ask(&self.authorizing, "authorization.k8s.io", "subjectaccessreviews", &review).await?;
         if SubjectAccessReview::of(&answer).status().allowed() {
             return Ok(());
         }
@@ -100,7 +98,7 @@ impl Authorizer {
 
     async fn authenticate(&self, token: &str) -> Result<User, Refusal> {
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}});
-        let answer = self.review("authentication.k8s.io", "tokenreviews", &review).await?;
+        let answer = ask(&self.authenticating, "authentication.k8s.io", "tokenreviews", &review).await?;
         let status = TokenReview::of(&answer).status();
         if !status.authenticated() {
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized".to_owned()));
@@ -111,14 +109,13 @@ impl Authorizer {
             groups: user.groups().iter().map(str::to_owned).collect(),
         })
     }
+}
 
-    async fn review(&self, group: &str, plural: &str, review: &Value) -> Result<Value, Refusal> {
-        let answer = self.client.api(group, "v1", plural).create(review).await;
-        answer.map_err(|error| {
-            let message = format!("the API server does not say who may read this: {error}");
-            Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
-        })
-    }
+async fn ask(client: &Client, group: &str, plural: &str, review: &Value) -> Result<Value, Refusal> {
+    client.api(group, "v1", plural).create(review).await.map_err(|error| {
+        let message = format!("the API server does not say who may read this: {error}");
+        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
+    })
 }
 
 #[cfg(test)]
@@ -128,7 +125,6 @@ mod tests {
     use kubeclient::{Body, BoxError, LocalService, Transport, full_body};
 
     use super::*;
-    use crate::testing::text;
 
     /// Knows the token `good` of `prometheus`, who may read `/metrics`.
     async fn review(request: Request<Body>) -> Result<Response<Body>, BoxError> {
@@ -149,10 +145,9 @@ mod tests {
     #[tokio::test]
     async fn the_api_server_says_who_may_read_what() {
         let transport = Transport::local(LocalService::new(tower::service_fn(review)));
-        let access = Authorizer::new(
-            Client::new(transport, "test/1.0"),
-            vec!["/livez".to_owned(), "/readyz*".to_owned()],
-        );
+        let (client, always_allow_paths) =
+            (Client::new(transport, "test/1.0"), vec!["/livez".to_owned(), "/readyz*".to_owned()]);
+        let access = Authorizer { authenticating: client.clone(), authorizing: client, always_allow_paths };
         for (token, path, expected) in [
             (Some("Bearer good"), "/metrics", Ok(())),
             (
@@ -174,7 +169,9 @@ mod tests {
                 headers.insert(header::AUTHORIZATION, token.parse().unwrap());
             }
             let found = access.check(&headers, None, "get", path).await;
-            let found = found.map_err(|refusal| (refusal.code.as_u16(), text(&refusal.status["message"])));
+            let found = found.map_err(|refusal| {
+                (refusal.code.as_u16(), refusal.status["message"].as_str().unwrap().to_owned())
+            });
             assert_eq!(
                 found,
                 expected.map_err(|(code, message): (u16, &str)| (code, message.to_owned())),

@@ -14,6 +14,7 @@ use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
     SigningKey as _, SubjectPublicKeyInfo,
 };
+use rustls_pki_types::PrivateKeyDer;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::error::{PEMError, X509Error};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
@@ -30,6 +31,11 @@ const BACKDATE_S: i64 = 5 * 60;
 /// Tags of DER.
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
+const OCTET_STRING: u8 = 0x04;
+/// Object identifiers in DER: rsaEncryption with its NULL; id-ecPublicKey with P-256, and with P-384.
+const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
 const PEM_LINE: usize = 64;
 
 #[derive(Debug)]
@@ -84,7 +90,9 @@ pub(super) struct CertificateRequest {
 impl Signer {
     /// Takes the CA's certificate and private key.
     pub fn new(certificate_pem: &str, key_pem: &str) -> Result<Signer, String> {
-        let key = KeyPair::from_pem(key_pem).map_err(|error| format!("the CA's key: {error}"))?;
+        let key =
+            certificates::private_key(key_pem.as_bytes()).map_err(|error| format!("the CA's key {error}"))?;
+        let key = key_pair(&key).map_err(|error| format!("the CA's key: {error}"))?;
         let issuer = Issuer::from_ca_cert_pem(certificate_pem, key)
             .map_err(|error| format!("the CA's certificate: {error}"))?;
         Ok(Signer { issuer, chain_pem: String::new() })
@@ -153,6 +161,21 @@ fn first(der: &[u8]) -> Option<(&[u8], &[u8])> {
 fn content(der: &[u8]) -> Option<&[u8]> {
     let (begin, end) = bounds(der)?;
     der.get(begin..end)
+}
+
+/// rcgen reads only PKCS #8. kubeadm writes PKCS #1 or SEC 1, which is what that format wraps.
+fn key_pair(key: &PrivateKeyDer<'_>) -> Result<KeyPair, rcgen::Error> {
+    let wrapped = |algorithm: &[u8]| {
+        let version = [0x02, 0x01, 0x00];
+        let parts =
+            [&version[..], &element(SEQUENCE, &[algorithm]), &element(OCTET_STRING, &[key.secret_der()])];
+        KeyPair::try_from(element(SEQUENCE, &parts))
+    };
+    match key {
+        PrivateKeyDer::Pkcs1(_) => wrapped(RSA),
+        PrivateKeyDer::Sec1(_) => wrapped(P256).or_else(|_| wrapped(P384)),
+        _ => KeyPair::try_from(key.secret_der()),
+    }
 }
 
 fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
