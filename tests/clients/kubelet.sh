@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A real kubelet joins `binnacle up` as docs/operations.md says, and runs pods in containers. Usage:
+# A real kubelet joins `binnacle up` as docs/machines.md says, and runs pods in containers. Usage:
 # kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. Needs root, containerd, runc, the plugins of CNI and a static busybox.
 # Everything runs in namespaces and control groups of its own, reaches no other machine, and ends with the script.
 # Ends with a non-zero status at the first thing that does not work; without the programs it says so and ends with 0.
@@ -130,22 +130,12 @@ until_it_works ctr version
 ctr --namespace k8s.io images import image.tar >/dev/null
 
 step "binnacle up"
-"$binnacle" up --dir cluster --api $address:6443 --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
+"$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
 export KUBECONFIG=$work/cluster/admin.kubeconfig
 until_it_works kubectl get --raw /readyz
 
 step "the kubelet joins with a bootstrap token"
-kubectl create secret generic bootstrap-token-07401b --namespace kube-system --type bootstrap.kubernetes.io/token \
-  --from-literal token-id=07401b --from-literal token-secret=f395accd246ae52d \
-  --from-literal usage-bootstrap-authentication=true >/dev/null
-approve=system:certificates.k8s.io:certificatesigningrequests
-kubectl create clusterrolebinding nodes-join --clusterrole system:node-bootstrapper --group system:bootstrappers >/dev/null
-kubectl create clusterrolebinding nodes-approve --clusterrole $approve:nodeclient --group system:bootstrappers >/dev/null
-kubectl create clusterrolebinding nodes-renew --clusterrole $approve:selfnodeclient --group system:nodes >/dev/null
-kubectl config view --raw --minify --flatten >bootstrap.kubeconfig
-kubectl config --kubeconfig bootstrap.kubeconfig set-credentials join --token 07401b.f395accd246ae52d >/dev/null
-kubectl config --kubeconfig bootstrap.kubeconfig set-context --current --user join >/dev/null
-kubectl config --kubeconfig bootstrap.kubeconfig delete-user admin >/dev/null
+"$binnacle" node-config --dir "$work" | sh >logs/node-config.log
 mkdir static
 cat >static/pod.yaml <<END
 apiVersion: v1
@@ -155,16 +145,10 @@ spec:
   hostNetwork: true
   containers: [{name: sleep, image: "$name"}]
 END
-cat >kubelet.yaml <<END
-apiVersion: kubelet.config.k8s.io/v1beta1
-kind: KubeletConfiguration
-authentication:
-  x509: {clientCAFile: $work/cluster/pki/ca.crt}
-containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
+# What follows concerns this test alone.
+cat >>kubelet.yaml <<END
 cgroupDriver: cgroupfs
 staticPodPath: $work/static
-rotateCertificates: true
-# What follows concerns this test alone.
 cgroupRoot: /$group
 volumePluginDir: $work/volume-plugins
 resolvConf: ""
@@ -172,8 +156,8 @@ failSwapOn: false
 evictionHard: {nodefs.available: 1Mi, imagefs.available: 1Mi, nodefs.inodesFree: "1", imagefs.inodesFree: "1", memory.available: 1Mi}
 nodeStatusUpdateFrequency: 1s
 END
-kubelet --config kubelet.yaml --bootstrap-kubeconfig bootstrap.kubeconfig --kubeconfig kubelet.kubeconfig \
-  --cert-dir certificates --node-ip $address >logs/kubelet.log 2>&1 &
+read -ra kubelet < <(tail -1 logs/node-config.log)
+"${kubelet[@]}" --cert-dir certificates --node-ip $address >logs/kubelet.log 2>&1 &
 until_it_works kubectl wait --for=condition=Ready node/$node --timeout=1s
 [ "$(kubectl auth whoami --kubeconfig kubelet.kubeconfig -o 'jsonpath={.status.userInfo.username}')" = system:node:$node ] ||
   fail "the kubelet uses another identity"
