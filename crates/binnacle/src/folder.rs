@@ -145,10 +145,27 @@ impl Folder {
         self.write_json("settings.json", settings)
     }
 
+    /// Makes the settings as durable as the data. A member of several cannot start without them.
+    pub(crate) fn sync(&self) -> Result<()> {
+        let files = fs::read_dir(&self.path)?.filter_map(|entry| Some(entry.ok()?.path()));
+        sync(
+            files.filter(|path| path.extension().is_some_and(|end| end == "json")).chain([self.path.clone()]),
+        )
+    }
+
     pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> Result<()> {
         let path = self.path.join(name);
         write_atomically(&path, &serde_json::to_vec(value)?, 0o644)
     }
+}
+
+/// Syncs those of these files and folders that exist.
+pub(crate) fn sync(paths: impl Iterator<Item = PathBuf>) -> Result<()> {
+    for path in paths.filter(|path| path.exists()) {
+        let synced = File::open(&path).and_then(|file| file.sync_all());
+        synced.with_context(|| format!("cannot sync {}", path.display()))?;
+    }
+    Ok(())
 }
 
 /// Readers see the old content or the new one.

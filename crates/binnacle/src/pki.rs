@@ -32,7 +32,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use serde_json::json;
 
-use crate::folder::write_atomically;
+use crate::folder::{self, write_atomically};
 
 const CA_NAME: &str = "binnacle-ca";
 const FRONT_PROXY_CA_NAME: &str = "binnacle-front-proxy-ca";
@@ -149,14 +149,10 @@ impl Pki {
     }
 
     /// For keys that cannot be made again.
-    fn sync(&self) -> Result<()> {
-        let paths =
-            SHARED_FILES.iter().chain(&[FRONT_PROXY_DIR, STORE_DIR, ""]).map(|name| self.dir.join(name));
-        for path in paths.filter(|path| path.exists()) {
-            let synced = fs::File::open(&path).and_then(|file| file.sync_all());
-            synced.with_context(|| format!("cannot sync {}", path.display()))?;
-        }
-        Ok(())
+    pub(crate) fn sync(&self) -> Result<()> {
+        folder::sync(
+            SHARED_FILES.iter().chain(&[FRONT_PROXY_DIR, STORE_DIR, ""]).map(|name| self.dir.join(name)),
+        )
     }
 
     fn with_ca(dir: &Path, common_name: &str) -> Result<Pki> {

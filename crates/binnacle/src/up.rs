@@ -103,6 +103,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     if let Some(joined) = joined.as_ref().filter(|_| !has_data) {
         flags.write(&folder)?;
         joined.write(&folder)?;
+        folder.sync()?;
     }
     if has_data && !pki_dir.join("ca.crt").exists() {
         warn!(
@@ -141,6 +142,8 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     let is_newly_advertised = flags.advertise != earlier.advertise;
     let started = Started { folder, kubeconfig, plan, member, pki, flags, is_newly_advertised };
     if started.plan.advertised.is_some() {
+        started.pki.sync()?;
+        started.folder.sync()?;
         update_kubeconfig(&started).await?;
     }
     Ok(started)
