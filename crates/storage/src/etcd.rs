@@ -17,6 +17,7 @@ mod traced;
 mod unreadable;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use apimachinery::Value;
@@ -149,6 +150,8 @@ pub struct Storage {
     /// `/registry`, without a trailing slash.
     prefix: String,
     lease: Arc<Mutex<Option<SharedLease>>>,
+    /// The revision up to which an API server had compacted the store by this server's last round
+    compacted: Arc<AtomicI64>,
     encryption: Option<Arc<Encryption>>,
     unreadable: Arc<Unreadable>,
     writes_protobuf: bool,
@@ -173,6 +176,7 @@ impl Storage {
             prefix,
             lease: Arc::default(),
             encryption: None,
+            compacted: Arc::default(),
             unreadable: Arc::default(),
             writes_protobuf: false,
             overrides: Arc::default(),
@@ -425,14 +429,22 @@ impl Storage {
         let response = kv.txn(request).await?.into_inner();
         let revision = response.header.map(|header| header.revision).unwrap_or_default();
         if !response.succeeded {
-            let version = read_back(response.responses).map_or(0, |kv| kv.version);
-            return Ok(CompactionRound { version, revision });
+            let theirs = read_back(response.responses).unwrap_or_default();
+            let compacted = std::str::from_utf8(&theirs.value).ok().and_then(|text| text.parse().ok());
+            self.compacted.store(compacted.unwrap_or_default(), Ordering::Relaxed);
+            return Ok(CompactionRound { version: theirs.version, revision });
         }
         if round.revision > 0 {
             let request = pb::CompactionRequest { revision: round.revision, ..Default::default() };
             kv.compact(request).await?;
+            self.compacted.store(round.revision, Ordering::Relaxed);
         }
         Ok(CompactionRound { version: round.version + 1, revision })
+    }
+
+    /// Whether the store of `resource` is known to have compacted `revision`.
+    pub(crate) fn has_compacted(&self, resource: &Resource, revision: i64) -> bool {
+        revision < self.of(&self.resource_prefix(resource)).compacted.load(Ordering::Relaxed)
     }
 
     /// A lease of at least `ttl_s`, shared by all values written within a short time; 0: none.

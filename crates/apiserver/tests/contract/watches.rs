@@ -204,6 +204,25 @@ async fn a_slow_reader_holds_nobody_up() {
 }
 
 #[tokio::test]
+async fn a_continue_token_expires_with_the_compaction_on_every_server() {
+    let etcd = FakeEtcd::new();
+    let config = || Config { etcd_compaction_interval: Duration::from_millis(200), ..Config::default() };
+    let servers = [start_with(etcd.clone(), config()).await, start_with(etcd.clone(), config()).await];
+    for name in ["a", "b"] {
+        servers[0].config_map(name, json!({})).await;
+    }
+    let first = servers[0].get(&format!("{MAPS}?limit=1")).await.json();
+    let next = format!("{MAPS}?limit=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
+    let deadline = tokio::time::Instant::now() + SOON;
+    for server in &servers {
+        while server.get(&next).await.json()["reason"] != "Expired" {
+            assert!(tokio::time::Instant::now() < deadline, "compacted at {}", etcd.compacted());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn history_is_compacted_by_one_server_per_round_a_round_late() {
     let etcd = FakeEtcd::new();
     let config = || Config { etcd_compaction_interval: Duration::from_millis(200), ..Config::default() };

@@ -212,7 +212,10 @@ impl Cacher {
     /// The state at one revision: from the history if possible, otherwise from the store.
     async fn exact(&self, stored: &Resource, revision: i64, deadline: Instant) -> Result<Snapshot, Status> {
         self.catch_up(stored, revision, deadline).await?;
-        if let Ok(snapshot) = self.cache.snapshot_at(&*self.kind(stored)?, revision) {
+        // As upstream, a revision expires with the store's compaction, however few changes the history has had since.
+        if !self.storage.has_compacted(stored, revision)
+            && let Ok(snapshot) = self.cache.snapshot_at(&*self.kind(stored)?, revision)
+        {
             return Ok(snapshot);
         }
         self.snapshot_from_store(stored, revision).await.map_err(|error| match error {

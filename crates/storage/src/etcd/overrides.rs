@@ -29,7 +29,13 @@ pub(crate) enum CopyError {
 impl Storage {
     /// The same settings on another store, which gets the objects of `resources`.
     pub(crate) fn add_store(&mut self, client: wire::Client, resources: &[&Arc<Resource>]) -> Storage {
-        let other = Storage { client, lease: Arc::default(), overrides: Arc::default(), ..self.clone() };
+        let other = Storage {
+            client,
+            lease: Arc::default(),
+            compacted: Arc::default(),
+            overrides: Arc::default(),
+            ..self.clone()
+        };
         let prefixes: Vec<_> =
             resources.iter().map(|resource| (self.resource_prefix(resource), other.clone())).collect();
         Arc::make_mut(&mut self.overrides).extend(prefixes);
