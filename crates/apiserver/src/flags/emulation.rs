@@ -24,8 +24,19 @@ pub(super) struct EmulationFlags {
 
 impl EmulationFlags {
     pub(super) fn releases(&self, warnings: &mut Vec<String>) -> Result<Releases, ConfigError> {
-        let emulated = release("emulated-version", &self.emulated_version, Release::emulated)?;
-        let releases = emulated.map(Releases::emulating).unwrap_or_default();
+        let read = |text: &str| match text.parse::<Release>()? {
+            older if older < Release::OLDEST_EMULATED => Ok(older),
+            _ => Release::emulated(text),
+        };
+        let asked = release("emulated-version", &self.emulated_version, read)?.unwrap_or(Release::DEFAULT);
+        // Not refused: 0.1.0 starts with such a command line.
+        let releases = Releases::emulating(asked.max(Release::OLDEST_EMULATED));
+        if asked != releases.emulated {
+            warnings.push(format!(
+                "--emulated-version={asked} is not honoured: the server emulates {}, the oldest release that it knows",
+                releases.emulated
+            ));
+        }
         let read = |text: &str| {
             text.parse::<Release>()?.between(Release::OLDEST_EMULATED.previous(), releases.emulated)
         };

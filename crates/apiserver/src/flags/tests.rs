@@ -124,6 +124,14 @@ fn verbosity_and_format_choose_the_log() {
 }
 
 #[test]
+fn a_release_before_the_oldest_is_emulated_by_the_oldest() {
+    let (config, warnings) = parse("--emulated-version=1.33").unwrap();
+    assert_eq!(config.feature_gates.releases().emulated.to_string(), "1.34");
+    let is_said = |warning: &String| warning.starts_with("--emulated-version=1.33 is not honoured");
+    assert!(warnings.iter().any(is_said), "{warnings:?}");
+}
+
+#[test]
 fn nonsense_is_an_error_that_names_it() {
     for (line, expected) in [
         ("--nonsense=1", "unknown flag: --nonsense"),
@@ -137,7 +145,6 @@ fn nonsense_is_an_error_that_names_it() {
         ("--tls-sni-cert-key=only.crt", "tls-sni-cert-key"),
         ("--strict-transport-security-directives=always", "allowed values"),
         ("--feature-gates=WatchList", "true or false"),
-        ("--emulated-version=1.33", "must be between 1.34 and 1.37"),
         ("--emulated-version=1.38", "must be between 1.34 and 1.37"),
         ("--emulated-version=1.34.2", "write 1.34"),
         ("--emulated-version=latest", "such as 1.36"),
