@@ -166,7 +166,10 @@ impl Server {
         let answer = self.forward(true, authorization, Method::GET, MEMBERS_PATH, Bytes::new()).await;
         let is_served = answer.status().is_success();
         let body = read(answer.into_body()).await.ok().filter(|_| is_served);
-        body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_else(|| json!({"members": []}))
+        // Another API server may have anything at this path.
+        let is_description = |value: &Value| value["members"].is_array() || value["error"].is_string();
+        let described = body.and_then(|body| serde_json::from_slice(&body).ok()).filter(is_description);
+        described.unwrap_or_else(|| json!({"members": []}))
     }
 
     /// Whether a request carries the page's own token. Digests are compared, so the time tells nothing about it.
