@@ -85,8 +85,9 @@ fn a_value_that_is_not_honoured_is_named_and_one_that_describes_us_is_not() {
         ("--service-cluster-ip-range=10.0.0.0/16,fd00::/48", true),
     ] {
         let (_, warnings) = parse(&format!("--authorization-mode=RBAC {flag}")).unwrap();
+        let last = flag.rsplit(' ').next().unwrap();
         assert_eq!(
-            warnings.first().is_some_and(|line| line.starts_with(flag)),
+            warnings.first().is_some_and(|line| line.starts_with(last)),
             is_named,
             "{flag}: {warnings:?}"
         );
