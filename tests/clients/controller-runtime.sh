@@ -4,7 +4,8 @@
 #   tests/clients/controller-runtime.sh BINNACLE KUBECTL [REGEX of packages]
 #
 # Takes the release that tests/clients/operator uses, and all of its packages that start a control plane. Each runs in a
-# network namespace with only loopback, so this needs root. Ends with status 1 if a test fails.
+# network namespace with only loopback, so this needs root; servers that a test leaves end with it.
+# Ends with status 1 if a test fails.
 set -euo pipefail
 binary=$(realpath "$1") kubectl=$(realpath "$2") pattern=${3:-.}
 cd "$(dirname "$0")/../.."
@@ -26,10 +27,14 @@ for package in "${packages[@]}"; do
   [ -x "$package/suite" ] || go test -c -vet=off '-gcflags=all=-l -dwarf=false' '-ldflags=-s -w' -o "$package/suite" "./$package"
 done
 
+# These download an old kube-apiserver and run on that.
+export skipped='(TestApiMachinery|TestLazyRestMapperProvider)/aggregatedDiscovery=false'
 failed=0
 for package in "${packages[@]}"; do
   log=$folder/logs/${package//\//-}.log
-  if (cd "$package" && unshare --net sh -c 'ip link set lo up && exec ./suite -test.v -test.timeout 20m') >"$log" 2>&1; then
+  # shellcheck disable=SC2016 # expanded in the namespace
+  run='ip link set lo up && exec ./suite -test.v -test.timeout 20m -test.skip "$skipped"'
+  if (cd "$package" && unshare --net --pid --fork --kill-child --mount-proc sh -c "$run") >"$log" 2>&1; then
     result=passed
   else
     result="FAILED, see $log" failed=1
