@@ -31,7 +31,7 @@ TOOLS = {
     "printenv": "printenv",
     "ss": "ss",
 }
-MODES = {"tmp": 0o1777, "bin/nnp": 0o6755}
+MODES = {"tmp": 0o1777, "var/tmp": 0o1777, "bin/nnp": 0o6755}
 USERS = "root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n"
 GROUPS = "root:x:0:\nnogroup:x:65534:\n"
 
@@ -136,7 +136,7 @@ def build(folder: pathlib.Path, programs: pathlib.Path, sources: pathlib.Path) -
     applets = {f"bin/{name}": "busybox" for name in call("busybox", "--list").split() if name != "busybox"}
     applets["bin/sh"] = "bash"
     accounts = {"etc/passwd": USERS.encode(), "etc/group": GROUPS.encode()}
-    base = Layer(accounts, applets, ["tmp", "home", "usr/sbin", "var"]).program("bin/busybox", "busybox")
+    base = Layer(accounts, applets, ["tmp", "home", "usr/sbin", "var", "var/tmp"]).program("bin/busybox", "busybox")
     # The shell of Debian's busybox drops variables with names such as `a-b`, and prefers its own nc to the image's.
     busybox = [registry.layer(base.program("bin/bash", "bash"))]
 
