@@ -107,7 +107,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// The definitions of stable versions, and those that they refer to.
+/// The definitions of stable versions, and every definition that one of them refers to.
 fn used(definitions: &serde_json::Map<String, Value>) -> BTreeMap<&String, &Value> {
     let mut waiting: Vec<_> = definitions.iter().filter(|(name, _)| is_stable(&short_name(name))).collect();
     let mut found = BTreeMap::new();

@@ -4,7 +4,7 @@
 //! lock            held while a process uses the folder; has its id
 //! settings.json   what is remembered from the last start
 //! flags.json      of `up`: its other flags
-//! joined.json     of `up --join`: the name of this member, and those that it met
+//! joined.json     of `up --join`: the name of this member, and the members of the cluster when it joined
 //! admin.kubeconfig, pki/, audit.log
 //! data/           of `up`: the store's data directory
 //! m1/ m2/ ...     of `local-cluster`: a member's log and data/

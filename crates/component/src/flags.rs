@@ -101,7 +101,7 @@ pub struct Common {
     /// CA of clients that show a certificate
     #[arg(long)]
     client_ca_file: Option<PathBuf>,
-    /// Paths that everybody may read. For others the API server is asked
+    /// Paths that need no authorization. The API server authorizes requests for other paths
     #[arg(long, value_delimiter = ',', default_value = "/healthz,/readyz,/livez")]
     authorization_always_allow_paths: Vec<String>,
     /// Kubeconfig for reviews of clients' tokens [default: that of --kubeconfig]

@@ -46,7 +46,7 @@ pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
         find(group, plural).is_ok_and(|resource| registry.cacher().cached(resource, item).is_none())
     };
     let item = format!("{NAMESPACE}/{NAME}");
-    // An address that nobody has chosen may be shared by servers that know nothing of each other.
+    // Without --advertise-address, several API servers may have the same default address.
     let holds_lease =
         config.publishes_endpoints && config.advertise_address.is_some() && !advertised.is_loopback();
     loop {

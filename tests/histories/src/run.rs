@@ -208,7 +208,7 @@ impl Cluster {
             InformerEvent::Synced => return,
         };
         let is_event = kind == "Event";
-        // A controller whose writes are refused repeats its events for ever. New ones wait behind those that are late.
+        // A controller whose writes are refused repeats its events for ever. Its new events queue behind them.
         let is_late = || {
             Event::of(&object)
                 .last_timestamp()

@@ -44,7 +44,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Nobody else uses the data folder or can join, so all earlier processes of this member have ended.
+    /// Whether this is the only member and no other can join. Then its earlier processes have all ended.
     pub(super) fn is_alone(&self) -> bool {
         self.initial_cluster.len() <= 1 && self.advertised.is_none()
     }

@@ -1,4 +1,4 @@
-//! A random cluster, pods that arrive in it one at a time, and changes that may help those that wait.
+//! A random cluster, pods that arrive in it one at a time, and changes that may let pending pods fit.
 //!
 //! A step makes one change that the scheduler acts on, so no race decides. All placed pods have different start times,
 //! so the victims of preemption have no ties.
