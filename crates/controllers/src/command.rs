@@ -37,9 +37,9 @@ struct Flags {
     /// Name of this instance in the Lease [default: controllers-PID]
     #[arg(long)]
     identity: Option<String>,
-    /// Simulated nodes to run
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=5000))]
-    nodes: u16,
+    /// Simulated nodes to run; with any, nodes that ask for it by an annotation are simulated, too
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
+    nodes: u32,
     /// CA certificate that pods are told to trust
     #[arg(long)]
     root_ca_file: Option<PathBuf>,
@@ -141,7 +141,10 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, "binnacle-controllers");
-        let nodes = simulator::run(client.clone(), &identity, false, flags.nodes, shutdown.clone());
+        let nodes =
+            OptionFuture::from((flags.nodes > 0).then(|| {
+                simulator::simulate(client.clone(), &identity, false, flags.nodes, shutdown.clone())
+            }));
         // Only on request: the simulated nodes may run beside a kube-controller-manager, which needs the port.
         let default_port = if flags.common.has_bind_address() { SECURE_PORT } else { 0 };
         let server = flags.common.server(default_port, &client, Pages).await?;

@@ -41,6 +41,7 @@ pub enum Kind {
     ResourceClaim,
     ResourceClaimTemplate,
     ResourceSlice,
+    SimulatedPods,
 }
 
 /// The part of each object that is kept in memory.
@@ -145,6 +146,10 @@ const ROWS: &[Row] = &[
     row(Kind::ResourceClaim, "resource.k8s.io", "ResourceClaim", "resourceclaims"),
     row(Kind::ResourceClaimTemplate, "resource.k8s.io", "ResourceClaimTemplate", "resourceclaimtemplates"),
     cluster_scoped(row(Kind::ResourceSlice, "resource.k8s.io", "ResourceSlice", "resourceslices")),
+    only(
+        row(Kind::SimulatedPods, "", "ConfigMap", "configmaps"),
+        Content::Selected("metadata.name=simulated-pods"),
+    ),
 ];
 
 /// Number of kinds.

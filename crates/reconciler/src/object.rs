@@ -218,6 +218,8 @@ selections! {
     RootCaConfigMap(ConfigMap),
     /// The ConfigMap `cluster-info`.
     ClusterInfo(ConfigMap),
+    /// The rules by which simulated pods behave.
+    SimulatedPods(ConfigMap),
     BootstrapToken(Secret),
     ServiceAccountToken(Secret),
 }

@@ -3,12 +3,19 @@
 //! Invariant: only the holder of the Lease `kube-node-lease/simulated-nodes` simulates them.
 
 mod addresses;
+mod adoption;
+mod heartbeats;
 mod kubelet;
+mod leases;
 mod nodes;
 mod pod_status;
+mod pools;
+mod rules;
 mod run;
 mod storage_class;
 
-pub use nodes::is_simulated;
-pub use run::{controllers, run};
+pub use nodes::NODES_MAX;
+pub use pools::{PoolError, Pools};
+pub use rehearsal::nodes::is_simulated;
+pub use run::{controllers, run, simulate};
 pub use storage_class::PROVISIONER;

@@ -1,22 +1,24 @@
-//! The Node objects and the Leases of simulated nodes.
+//! The Node objects of simulated nodes, and their registration.
 //!
-//! Invariants: the `kubeletVersion` of a simulated node ends in `-simulated`. A failed node does not renew its Lease.
+//! The simulated nodes are `node-1` to `node-N`, and those with the annotation.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::time::Duration;
 
-use apimachinery::views::corev1::{Node, NodeMut};
-use apimachinery::{Value, meta, time};
+use apimachinery::views::corev1::Node;
+use apimachinery::{Value, meta};
 use futures_util::stream::{self, StreamExt as _};
-use kubeclient::{Client, Error, Patch};
+use kubeclient::{Client, Error, ListOptions};
 use reconciler::prelude::*;
+use rehearsal::nodes::{FAILED, VERSION_SUFFIX, is_annotated};
 use serde_json::json;
 use tracing::warn;
 
-use crate::addresses::{Addresses, ServiceNetwork};
+use crate::addresses::{Addresses, Allocator};
+use crate::leases;
 
-/// An annotation of a node, or the key of a taint, that makes a simulated node fail until it is removed.
-const FAILED: &str = "simulation.binnacle.dev/failed";
+/// Limit of numbered nodes, and of the nodes of all pools.
+pub const NODES_MAX: u32 = 100_000;
 /// The annotation with which a kubelet leaves attaching volumes to the controller.
 const CONTROLLER_ATTACHES: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// Declared features: all, because simulated pods need nothing. Source: component-helpers
@@ -28,76 +30,70 @@ const FEATURES: &[&str] = &[
     "RestartAllContainersOnContainerExits",
     "UserNamespacesHostNetworkSupport",
 ];
-/// Duration of a Lease in seconds.
-const LEASE_S: u32 = 40;
-/// Number of nodes whose Leases are renewed together, so that the store writes them with few syncs.
-const BATCH: u16 = 250;
-/// With more nodes, Leases are renewed half as often.
-const FREQUENT_MAX: u16 = 100;
-const REQUESTS_AT_ONCE: usize = 32;
+pub(crate) const REQUESTS_AT_ONCE: usize = 64;
+const PAGE_NODES: u32 = 1000;
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Renews the Leases. Keys are numbers of batches.
-pub(crate) struct Heartbeats {
-    pub(crate) count: u16,
-}
-
-impl Controller for Heartbeats {
-    fn name(&self) -> &'static str {
-        "simulated-heartbeats"
-    }
-
-    fn watches(&self) -> &'static [Kind] {
-        &[Kind::Node]
-    }
-
-    fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        // The first node of a batch starts its timer, which then repeats.
-        if change.old.is_none()
-            && let Some(number) = number(self.count, change.meta().name())
-        {
-            keys.push(Key::new("", &(number / BATCH).to_string()));
+/// Reads all nodes. Returns an allocator that knows their addresses, and by name what `keep` takes from each.
+pub(crate) async fn survey<T>(
+    client: &Client,
+    count: u32,
+    keep: impl Fn(Node<'_>) -> T,
+) -> Result<(Allocator, HashMap<String, T>), Error> {
+    let (mut allocator, mut kept) = (Allocator::new(client, count).await?, HashMap::new());
+    let mut options = ListOptions { limit: PAGE_NODES, ..ListOptions::default() };
+    loop {
+        let page = Kind::Node.api(client).list(&options).await?;
+        for node in page.items.iter().map(Node::of) {
+            allocator.note(node);
+            kept.insert(node.meta().name().to_owned(), keep(node));
         }
-    }
-
-    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan_heartbeats(self.count, context, key)
+        let Some(token) = page.continue_token else { return Ok((allocator, kept)) };
+        options.continue_token = token;
     }
 }
 
-/// Ends when all nodes are registered.
-pub(crate) async fn register_all(client: Client, count: u16) {
-    let services = loop {
-        match ServiceNetwork::read(&client).await {
-            Ok(services) => break services,
-            Err(error) => warn!(%error, "failed to list the ServiceCIDRs, retrying"),
+/// The numbered nodes that do not exist, with their addresses, and the allocator for other nodes.
+pub(crate) async fn missing(client: &Client, count: u32) -> (Vec<(u32, Addresses)>, Allocator) {
+    let (mut allocator, existing) = loop {
+        match survey(client, count, |_| ()).await {
+            Ok(surveyed) => break surveyed,
+            Err(error) => warn!(%error, "failed to list the nodes and ServiceCIDRs, retrying"),
         }
         tokio::time::sleep(RETRY).await;
     };
-    let register = |number| register_with_retries(client.clone(), number, services.addresses(number));
-    let work: Vec<_> = (1..=count).map(register).collect();
-    stream::iter(work).buffer_unordered(REQUESTS_AT_ONCE).collect::<()>().await;
+    let missing = (1..=count).filter(|number| !existing.contains_key(&name(*number)));
+    (missing.map(|number| (number, allocator.allocate(Some(number)))).collect(), allocator)
 }
 
-fn name(number: u16) -> String {
+/// Ends when all of them are registered.
+pub(crate) async fn register_all(client: Client, missing: Vec<(u32, Addresses)>) {
+    let register = move |(number, addresses): (u32, Addresses)| {
+        register_with_retries(client.clone(), new_node(&name(number), &addresses, now()))
+    };
+    stream::iter(missing).for_each_concurrent(REQUESTS_AT_ONCE, register).await;
+}
+
+fn name(number: u32) -> String {
     format!("node-{number}")
 }
 
-/// The number of a node that this process simulates.
-pub(crate) fn number(count: u16, name: &str) -> Option<u16> {
-    let number = name.strip_prefix("node-")?.parse().ok()?;
+/// The number of a node that this process simulates because of its name.
+pub(crate) fn number(count: u32, name: &str) -> Option<u32> {
+    let number = name.strip_prefix("node-").filter(|digits| !digits.starts_with(['0', '+']))?.parse().ok()?;
     (1..=count).contains(&number).then_some(number)
 }
 
-fn kubelet_version() -> String {
-    format!("{}-simulated", apimachinery::version::git_version())
+/// Whether this process acts for the node: it simulates it, and the node has not failed.
+pub(crate) fn is_running(count: u32, node: Node<'_>) -> bool {
+    (number(count, node.meta().name()).is_some() || is_annotated(node.meta())) && !has_failed(node)
 }
 
-pub fn is_simulated(node: Node<'_>) -> bool {
-    node.status().node_info().kubelet_version().ends_with("-simulated")
+pub(crate) fn kubelet_version() -> String {
+    format!("{}{VERSION_SUFFIX}", apimachinery::version::git_version())
 }
 
-pub(crate) fn has_failed(node: Node<'_>) -> bool {
+fn has_failed(node: Node<'_>) -> bool {
     let annotated = node.meta().annotation(FAILED).is_some_and(|value| value != "false");
     annotated || node.spec().taints().iter().any(|taint| taint.key() == FAILED)
 }
@@ -116,20 +112,12 @@ pub(crate) fn node_conditions(now: Now) -> Vec<Value> {
     rows.map(row).to_vec()
 }
 
-async fn register_with_retries(client: Client, number: u16, addresses: Addresses) {
-    while let Err(error) = register(&client, number, &addresses).await {
-        warn!(node = name(number), %error, "failed to register a simulated node, retrying");
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-async fn register(client: &Client, number: u16, addresses: &Addresses) -> Result<(), Error> {
-    let (name, now) = (name(number), now());
+pub(crate) fn new_node(name: &str, addresses: &Addresses, now: Now) -> Value {
     let ranges: Vec<String> = addresses.of_pods.iter().map(ToString::to_string).collect();
     let own = addresses.own.iter().map(|address| json!({"type": "InternalIP", "address": address}));
     let own: Value = own.chain([json!({"type": "Hostname", "address": name})]).collect();
     let amounts = json!({"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"});
-    let node = json!({
+    json!({
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {"name": name, "annotations": {CONTROLLER_ATTACHES: "true"}, "labels": {
@@ -146,79 +134,26 @@ async fn register(client: &Client, number: u16, addresses: &Addresses) -> Result
                 "systemUUID": "", "kernelVersion": "", "osImage": "simulated", "kubeProxyVersion": "",
                 "containerRuntimeVersion": "simulated://1", "kubeletVersion": kubelet_version()},
         },
-    });
-    let nodes = Kind::Node.api(client);
-    let known = match nodes.create(&node).await {
-        Err(error) if error.is_already_exists() => nodes.get(&name).await?,
-        other => other?,
-    };
-    let known = Node::of(&known);
-    if is_simulated(known) && known.status().node_info().kubelet_version() != kubelet_version() {
-        let upgraded = json!({"status": {"nodeInfo": {"kubeletVersion": kubelet_version()}}});
-        nodes.patch_status(&name, &Patch::Merge(upgraded)).await?;
-    }
-    if !has_failed(known) {
-        if known.spec().pod_cidr().is_empty() {
-            nodes.patch(&name, &Patch::Merge(json!({"spec": Node::of(&node).spec().json()}))).await?;
-        }
-        if !known.is_true("Ready")
-            || known.status().addresses().len() < 2
-            || known.status().declared_features().len() < FEATURES.len()
-        {
-            let mut patch = json!({"status": Node::of(&node).status().json()});
-            if known.status().addresses().len() >= 2 {
-                NodeMut::of(&mut patch).status().addresses().remove();
-            }
-            nodes.patch_status(&name, &Patch::Merge(patch)).await?;
-        }
-        renew(client, known).await?;
-    }
-    Ok(())
-}
-
-/// Renews a node's Lease, or creates it.
-async fn renew(client: &Client, node: Node<'_>) -> Result<(), Error> {
-    let name = node.meta().name();
-    let leases = Kind::Lease.api_in(client, "kube-node-lease");
-    let renew_time = time::format_us(jiff::Timestamp::now().as_microsecond());
-    let patch = json!({"spec": {"renewTime": renew_time}});
-    match leases.patch(name, &Patch::Merge(patch)).await {
-        Err(error) if error.is_not_found() => {
-            let owner = json!({"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta().uid()});
-            let lease = json!({
-                "apiVersion": "coordination.k8s.io/v1",
-                "kind": "Lease",
-                "metadata": {"name": name, "namespace": "kube-node-lease", "ownerReferences": [owner]},
-                "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_S, "renewTime": renew_time}});
-            leases.create(&lease).await.map(drop)
-        }
-        other => other.map(drop),
-    }
-}
-
-async fn renew_or_warn(client: Client, node: Arc<Value>) {
-    if let Err(error) = renew(&client, Node::of(&node)).await {
-        warn!(node = meta::of(&node).name(), %error, "failed to renew the Lease of a simulated node");
-    }
-}
-
-fn plan_heartbeats(count: u16, context: &Context<'_>, key: &Key) -> Plan {
-    let batch: u16 = key.name.parse().unwrap_or(0);
-
-    let numbers = (batch * BATCH).max(1)..=(batch * BATCH + (BATCH - 1)).min(count);
-    let nodes = numbers.filter_map(|number| context.cache.get::<Node>("", &name(number)));
-    let nodes: Vec<_> =
-        nodes.filter(|node| !has_failed(*node)).map(|node| context.cache.share(node)).collect();
-    let pause = Duration::from_secs(if count > FREQUENT_MAX { 20 } else { 10 });
-    Action::live("renew leases", move |client| async move {
-        let work: Vec<_> = nodes.into_iter().map(|node| renew_or_warn(client.clone(), node)).collect();
-        stream::iter(work).buffer_unordered(REQUESTS_AT_ONCE).collect::<()>().await;
-        Ok(After::Time(pause))
     })
-    .into()
 }
 
-fn now() -> Now {
+async fn register_with_retries(client: Client, node: Value) {
+    while let Err(error) = register(&client, &node).await {
+        warn!(node = meta::of(&node).name(), %error, "failed to register a simulated node, retrying");
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Creates the node and its Lease, unless they exist.
+pub(crate) async fn register(client: &Client, node: &Value) -> Result<(), Error> {
+    match Kind::Node.api(client).create(node).await {
+        Ok(created) => leases::create(client, meta::of(&created).name(), meta::of(&created).uid()).await,
+        Err(error) if error.is_already_exists() => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+pub(crate) fn now() -> Now {
     Now { wall_s: jiff::Timestamp::now().as_second(), ms: 0 }
 }
 

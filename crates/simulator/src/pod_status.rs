@@ -10,20 +10,24 @@
 //! simulation.binnacle.dev/ready: "false"       they run without being ready, as long as the annotation is there
 //! ```
 //!
+//! A pod whose containers a real kubelet has reported, as in a copy of a cluster, stays as it is until it is deleted or
+//! has one of these annotations.
+//!
 //! Invariants: pure. A finished pod never changes again. Every status contains the pod's generation.
+
+use std::collections::BTreeSet;
 
 use apimachinery::Value;
 use apimachinery::views::corev1::{
-    Container, ContainerState, ContainerStatus, Pod, PodConditionMut, PodStatus, PodStatusMut,
+    Container, ContainerState, ContainerStatus, ContainerStatusMut, Pod, PodConditionMut, PodStatus,
+    PodStatusMut,
 };
 use reconciler::conditions;
 use reconciler::prelude::*;
+use rehearsal::pods::{EXIT_CODE, READY, RUN_SECONDS, START_SECONDS};
 use serde_json::json;
 
-const START_SECONDS: &str = "simulation.binnacle.dev/start-seconds";
-const RUN_SECONDS: &str = "simulation.binnacle.dev/run-seconds";
-const EXIT_CODE: &str = "simulation.binnacle.dev/exit-code";
-const READY: &str = "simulation.binnacle.dev/ready";
+const RUNTIME: &str = "simulated://";
 const JOB_SECONDS: i64 = 1;
 /// On pods that Helm creates and waits for, such as the tests of a chart.
 const HOOK: &str = "helm.sh/hook";
@@ -80,6 +84,14 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
     if pod.is_finished() {
         return Update::None.into();
     }
+    if is_inherited(pod) {
+        if pod.spec().ephemeral_containers().len() <= pod.status().ephemeral_container_statuses().len() {
+            return Update::None.into();
+        }
+        let mut status = pod.status().json().clone();
+        update_ephemeral_containers(pod, &mut status, now);
+        return Update::Status(status).into();
+    }
     let pod_ips = if pod.spec().host_network() { host_ips } else { pod_ips };
     if pod.status().start_time().text().is_empty() {
         let mut status = pod.status().json().clone();
@@ -107,6 +119,35 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
         return run(pod, pod.status().json().clone(), pod_ips, now);
     }
     update_containers(pod, now)
+}
+
+/// Whether a real kubelet has reported the containers, and nobody has said how they go on.
+fn is_inherited(pod: Pod<'_>) -> bool {
+    pod.status().container_statuses().first().is_some_and(|container| {
+        !container.container_id().starts_with(RUNTIME)
+            && container.state().waiting().reason() != "ContainerCreating"
+            && ![START_SECONDS, RUN_SECONDS, EXIT_CODE, READY]
+                .iter()
+                .any(|key| pod.meta().annotation(key).is_some())
+    })
+}
+
+/// Ephemeral containers start at once, and end with their pod.
+fn update_ephemeral_containers(pod: Pod<'_>, status: &mut Value, now: Now) {
+    let (containers, started) =
+        (pod.spec().ephemeral_containers(), pod.status().ephemeral_container_statuses());
+    if containers.is_empty() {
+        return;
+    }
+    let started: BTreeSet<&str> = started.iter().map(|container| container.name()).collect();
+    let running = json!({"running": {"startedAt": now.text()}});
+    for container in containers.iter().filter(|container| !started.contains(container.name())) {
+        let new = container_status(pod, Container::of(container.json()), &running);
+        PodStatusMut::of(status).ephemeral_container_statuses().push(new).ready().set(false);
+    }
+    if matches!(PodStatus::of(status).phase(), "Succeeded" | "Failed") {
+        end(PodStatusMut::of(status).ephemeral_container_statuses().items(), TERMINATED, now);
+    }
 }
 
 fn ip_list(addresses: &[String]) -> Value {
@@ -142,7 +183,7 @@ fn container_status(pod: Pod<'_>, container: Container<'_>, state: &Value) -> Va
     let id = if state.waiting().is_set() {
         String::new()
     } else {
-        format!("simulated://{}/{name}", pod.meta().uid())
+        format!("{RUNTIME}{}/{name}", pod.meta().uid())
     };
     json!({
         "name": name, "image": container.image(), "imageID": "", "restartCount": 0, "state": state.json(),
@@ -246,7 +287,11 @@ fn ended(state: ContainerState<'_>, exit_code: i64, now: Now) -> Value {
 }
 
 fn end_all(status: &mut Value, exit_code: i64, now: Now) {
-    for mut container in PodStatusMut::of(status).container_statuses().items() {
+    end(PodStatusMut::of(status).container_statuses().items(), exit_code, now);
+}
+
+fn end<'a>(containers: impl Iterator<Item = ContainerStatusMut<'a>>, exit_code: i64, now: Now) {
+    for mut container in containers {
         if !container.view().state().terminated().is_set() {
             let ended = ended(container.view().state(), exit_code, now);
             container.state().set_json(ended);
@@ -288,6 +333,7 @@ fn derive_status(pod: Pod<'_>, mut status: Value, now: Now) -> Value {
         let failed = exit_codes.iter().any(|exit_code| *exit_code != 0);
         PodStatusMut::of(&mut status).phase().set(if failed { "Failed" } else { "Succeeded" });
     }
+    update_ephemeral_containers(pod, &mut status, now);
     let phase = PodStatus::of(&status).phase();
     let (finished, runs) = (matches!(phase, "Succeeded" | "Failed"), phase == "Running");
     let unready = PodStatus::of(&status).container_statuses().iter().filter(|container| !container.ready());
@@ -414,6 +460,25 @@ mod tests {
         deleted["status"]["containerStatuses"] =
             json!([{"name": "a", "state": {"running": {"startedAt": "1970-01-01T00:00:00Z"}}}]);
         assert_eq!(life(deleted), "0 Failed");
+    }
+
+    #[test]
+    fn a_pod_of_a_real_kubelet_stays_as_it_is_but_can_be_debugged() {
+        let mut copied = pod("Always", &[]);
+        let crashing = json!({"name": "a", "containerID": "containerd://1", "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
+        copied["status"] =
+            json!({"phase": "Running", "startTime": "1970-01-01T00:00:00Z", "containerStatuses": [crashing]});
+        assert_eq!(life(copied.clone()), "");
+        let mut healed = copied.clone();
+        healed["metadata"]["annotations"] = json!({READY: "true"});
+        assert_eq!(life(healed), "0 Running ready restarts=1");
+        for mut pod in [copied, pod("Always", &[])] {
+            pod["spec"]["ephemeralContainers"] = json!([{"name": "debug", "image": "i"}]);
+            let Update::Status(status) = next(Pod::of(&pod), &[], &[], Now::default()).update else {
+                panic!("no status")
+            };
+            assert!(status["ephemeralContainerStatuses"][0]["state"]["running"].is_object(), "{status}");
+        }
     }
 
     #[test]

@@ -1,17 +1,24 @@
 //! Takes the Lease, registers the nodes, and runs their controllers.
 
 use futures_util::future::BoxFuture;
-use kubeclient::{Client, EventRecorder, Handover, LeaderConfig, LeaderElector, Term};
-use reconciler::{Access, Controller};
+use kubeclient::{
+    Client, EventRecorder, Handover, Informer, InformerEvent, InformerOptions, LeaderConfig, LeaderElector,
+    Term,
+};
+use reconciler::{Access, Controller, Kind};
+use rehearsal::nodes::is_annotated;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use crate::adoption::Adoption;
+use crate::heartbeats::Heartbeats;
 use crate::kubelet::Kubelets;
-use crate::nodes::{self, Heartbeats};
-use crate::storage_class;
+use crate::rules::{self, AllRules};
+use crate::{nodes, storage_class};
 
-/// Simulates the nodes `node-1` .. `node-N` until `shutdown`, on one instance at a time. The client needs permission to
-/// write all nodes, which a single kubelet does not have.
+/// Simulates the nodes `node-1` .. `node-N` until `shutdown`, on one instance at a time, and if there are any, also
+/// the nodes that ask for it by an annotation. The client needs permission to write all nodes, which a single kubelet
+/// does not have.
 ///
 /// `identity` names this instance in the Lease. `alone` says that no other process has this identity, and that all
 /// requests of earlier ones have ended.
@@ -22,9 +29,20 @@ pub fn run(
     count: u16,
     shutdown: CancellationToken,
 ) -> BoxFuture<'_, ()> {
+    if count == 0 { Box::pin(async {}) } else { simulate(client, identity, alone, count.into(), shutdown) }
+}
+
+/// Like `run`. With a `count` of 0 it begins when a node has the annotation, and until then watches no pods.
+pub fn simulate(
+    client: Client,
+    identity: &str,
+    alone: bool,
+    count: u32,
+    shutdown: CancellationToken,
+) -> BoxFuture<'_, ()> {
     // Boxed, so that it is compiled once, with this crate.
     Box::pin(async move {
-        if count == 0 {
+        if count == 0 && !wait_for_annotated_node(&client, shutdown.child_token()).await {
             return;
         }
         let lease = LeaderConfig::new("kube-node-lease", "simulated-nodes", identity);
@@ -33,23 +51,52 @@ pub fn run(
     })
 }
 
-/// The controllers that `run` starts after it has registered `count` nodes.
+/// Returns `false` if `stop` was cancelled first.
+async fn wait_for_annotated_node(client: &Client, stop: CancellationToken) -> bool {
+    let mut nodes =
+        Informer::start(Kind::Node.api(client).metadata_only(), InformerOptions::default(), stop.clone());
+    let _stops_informer = stop.drop_guard();
+    while let Some(event) = nodes.next().await {
+        if matches!(event, InformerEvent::Applied { object, .. } if is_annotated(apimachinery::meta::of(&object)))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// The controllers that `run` starts for `count` nodes, except the one that completes Node objects.
 pub fn controllers(count: u16) -> Vec<Box<dyn Controller>> {
-    vec![Box::new(Kubelets { count }), Box::new(Heartbeats { count }), Box::new(storage_class::CONTROLLER)]
+    of_nodes(count.into())
+}
+
+fn of_nodes(count: u32) -> Vec<Box<dyn Controller>> {
+    vec![
+        Box::new(Kubelets { count, rules: AllRules::default() }),
+        Box::new(Heartbeats::new(count)),
+        Box::new(rules::CONTROLLER),
+        Box::new(storage_class::CONTROLLER),
+    ]
 }
 
 /// One term of leadership.
-async fn lead(client: Client, count: u16, term: Term) -> Handover {
+async fn lead(client: Client, count: u32, term: Term) -> Handover {
     let ended = term.ended().clone();
-    if ended.run_until_cancelled(nodes::register_all(client.clone(), count)).await.is_none() {
+    let Some((missing, allocator)) = ended.run_until_cancelled(nodes::missing(&client, count)).await else {
         return Handover::ReleaseLease;
-    }
-    info!(count, "simulated nodes registered");
+    };
+    // Beside the controllers, because the first of many nodes need heartbeats before the last one is registered.
+    let registration = ended.clone().run_until_cancelled_owned(async {
+        nodes::register_all(client.clone(), missing).await;
+        info!(count, "simulated nodes registered");
+    });
     let recorder = EventRecorder::start(&client, "kubelet", "simulated", ended).for_controllers();
     let with_access = |controller: Box<dyn Controller>| {
         let recorder = recorder.named(controller.name());
         (controller, Access { client: client.clone(), shared: client.clone(), recorder })
     };
-    let controllers = controllers(count).into_iter().map(with_access).collect();
-    reconciler::run(client.clone(), controllers, term).await
+    let mut controllers = of_nodes(count);
+    controllers.push(Box::new(Adoption::new(count, allocator)));
+    let controllers = controllers.into_iter().map(with_access).collect();
+    tokio::join!(registration, reconciler::run(client.clone(), controllers, term)).1
 }

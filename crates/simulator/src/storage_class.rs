@@ -3,9 +3,8 @@
 //! Not here: creating its volumes (the PersistentVolume controller).
 
 use reconciler::prelude::*;
+use rehearsal::nodes::is_simulated;
 use serde_json::json;
-
-use crate::nodes::is_simulated;
 
 /// The provisioner of volumes that exist only in the API.
 pub const PROVISIONER: &str = "simulation.binnacle.dev/volumes";
@@ -17,7 +16,7 @@ pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "simulated-storage-class",
     watches: &[Kind::Node, Kind::StorageClass],
     affected: |_, change, keys| {
-        if change.of().is_some_and(|node| node.old.is_none() && is_simulated(node.latest)) {
+        if change.of().is_some_and(|node| is_simulated(node.latest) && !node.old.is_some_and(is_simulated)) {
             keys.push(Key::new("", ""));
         }
     },

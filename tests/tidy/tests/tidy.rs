@@ -34,6 +34,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("apimachinery", &["duration", "yaml"]),
     ("cel", &["apimachinery"]),
     ("placement", &["apimachinery"]),
+    ("rehearsal", &["apimachinery"]),
     ("replica", &["wal", "mvcc", "wire", "supervise"]),
     (
         "store",
@@ -54,7 +55,19 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("kubeclient", &["apimachinery", "certificates", "yaml", "supervise"]),
     ("apiconfig", &["apimachinery", "certificates", "duration", "outbound"]),
     ("apirequest", &["apimachinery"]),
-    ("storage", &["apiconfig", "apimachinery", "apirequest", "outbound", "supervise", "telemetry", "wire"]),
+    (
+        "storage",
+        &[
+            "apiconfig",
+            "apimachinery",
+            "apirequest",
+            "outbound",
+            "rehearsal",
+            "supervise",
+            "telemetry",
+            "wire",
+        ],
+    ),
     ("audit", &["apiconfig", "apimachinery", "apirequest", "outbound", "supervise"]),
     (
         "auth",
@@ -85,7 +98,6 @@ const ARROWS: &[(&str, &[&str])] = &[
             "audit",
             "auth",
             "cel",
-            "outbound",
             "storage",
             "supervise",
         ],
@@ -93,7 +105,17 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("proxy", &["apiconfig", "apimachinery", "apirequest", "auth", "outbound", "storage", "supervise"]),
     (
         "aggregation",
-        &["apiconfig", "apimachinery", "apirequest", "auth", "outbound", "proxy", "registry", "storage"],
+        &[
+            "apiconfig",
+            "apimachinery",
+            "apirequest",
+            "auth",
+            "outbound",
+            "proxy",
+            "registry",
+            "rehearsal",
+            "storage",
+        ],
     ),
     ("openapi", &["apimachinery"]),
     (
@@ -151,7 +173,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("reconciler", &["apimachinery", "kubeclient"]),
-    ("simulator", &["apimachinery", "kubeclient", "reconciler"]),
+    ("simulator", &["apimachinery", "kubeclient", "reconciler", "rehearsal"]),
     (
         "controllers",
         &[

@@ -146,7 +146,11 @@ impl MetricsClient {
         resource: &str,
     ) -> Result<Samples, MetricsError> {
         let failed = |error| MetricsError::Fetch("resource", error);
-        let Some(version) = self.version(RESOURCES) else {
+        // Asked for in any case: with the first simulated node the API appears, and no APIService tells of it.
+        let (version, path) = (self.version(RESOURCES), format!("{}/pods", self.namespace));
+        let query = [("labelSelector", selector)];
+        let found = self.get::<PodMetrics>(RESOURCES, version.unwrap_or("v1beta1"), &path, &query).await;
+        if version.is_none() && found.is_err() {
             let annotation = format!("{ANNOTATION}{resource}");
             let sample = |pod: &Pod<'_>| {
                 let used = Quantity::parse(pod.meta().annotation(&annotation)?).ok()?.to_millis();
@@ -157,9 +161,7 @@ impl MetricsClient {
                 true => Err(failed(FetchError::NoResourceApi)),
                 false => Ok(samples),
             };
-        };
-        let path = format!("{}/pods", self.namespace);
-        let found = self.get::<PodMetrics>(RESOURCES, version, &path, &[("labelSelector", selector)]).await;
+        }
         let (found, mut samples) = (found.map_err(failed)?, Samples::new());
         if found.is_empty() {
             return Err(MetricsError::Empty("resource"));
