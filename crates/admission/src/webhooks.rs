@@ -250,6 +250,10 @@ impl Webhook {
             let why = format!("admission webhook {} does not support dry run", quote(&self.name));
             return Err(Status::bad_request(why).into());
         }
+        if let Some(why) = attributes.cacher().webhooks().skips(&self.client) {
+            attributes.warn(format!("skipped the webhook {}: {why}", quote(&self.name)));
+            return Ok(None);
+        }
         let old = versioned.old(matched).await?;
         let version = self.review_version.ok_or(CallError::NoKnownVersion)?;
         let request = review::Request::new(version, versioned.request(matched, object), object, old);

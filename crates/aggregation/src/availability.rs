@@ -2,6 +2,8 @@
 //!
 //! Every API server checks at the interval `PERIOD`, more often after a failure, and writes the condition when it
 //! changes. Reasons and texts are upstream's (kube-aggregator pkg/controllers/status/remote).
+//! An API that only simulated pods would serve is left out of discovery, so that it blocks neither clients nor
+//! the deletion of namespaces.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +18,15 @@ use http::Request;
 use http::header::{ACCEPT, HeaderValue};
 use outbound::Service;
 use registry::{Part, Source, Write, conditions};
+use rehearsal::routes::Route;
 use storage::object::Object;
-use storage::services;
+use storage::services::{self, Backing};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::Aggregation;
 use crate::forward::{backend, is_remote, resource, set_user};
 use crate::remote_apis::{RemoteApis, RemoteVersion};
+use crate::{Aggregation, simulated_metrics};
 
 /// Source: upstream resyncs every 30 s.
 pub(crate) const PERIOD: Duration = Duration::from_secs(30);
@@ -32,6 +35,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CHECKS_AT_ONCE: usize = 16;
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The reason of the condition if no real server is behind an APIService.
+const SIMULATED: &str = "Simulated";
 
 /// The text is the message of the condition `Available`.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +91,8 @@ struct Discovered {
 pub async fn run(aggregation: Arc<Aggregation>, shutdown: CancellationToken) {
     let registry = &aggregation.registry;
     let Some(kind) = resource().and_then(|resource| registry.cacher().cache().kind(resource)) else { return };
-    let mut fresh_until = Instant::now();
+    let simulated_nodes = registry.cacher().webhooks().simulated_nodes();
+    let (mut fresh_until, mut nodes_changes) = (Instant::now(), simulated_nodes.changes());
     loop {
         let (snapshot, mut changes) = registry.cacher().cache().snapshot_and_watch(&kind);
         let remote: Vec<Arc<Object>> = snapshot
@@ -106,15 +112,23 @@ pub async fn run(aggregation: Arc<Aggregation>, shutdown: CancellationToken) {
             check(&aggregation, service.clone(), old, is_fresh)
         });
         let checks: Vec<_> = checks.collect();
-        let versions: Vec<RemoteVersion> =
+        let checked: Vec<Option<RemoteVersion>> =
             stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).collect().await;
-        let all_available = versions.iter().all(|version| version.available);
+        let all_available =
+            checked.iter().all(|version| version.as_ref().is_some_and(|version| version.available));
+        let mut versions: Vec<RemoteVersion> = checked.into_iter().flatten().collect();
+        if simulated_nodes.exist()
+            && !versions.iter().any(|version| version.object_name() == simulated_metrics::NAME)
+        {
+            versions.push(simulated_metrics::version());
+        }
         publish(&aggregation, versions);
         let pause = if all_available { PERIOD } else { PAUSE };
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = changes.changed(), if all_available => fresh_until = Instant::now(),
             () = aggregation.recheck.notified(), if all_available => fresh_until = Instant::now(),
+            _ = nodes_changes.changed() => {}
             () = tokio::time::sleep(pause), if !remote.is_empty() => {}
         }
     }
@@ -133,16 +147,26 @@ fn publish(aggregation: &Aggregation, versions: Vec<RemoteVersion>) {
     }
 }
 
-/// Checks one APIService, and writes its condition if it has changed.
+/// Checks one APIService, and writes its condition if it has changed. `None` if its server is simulated.
 async fn check(
     aggregation: &Aggregation,
     service: Arc<Object>,
     old: Option<RemoteVersion>,
     is_fresh: bool,
-) -> RemoteVersion {
+) -> Option<RemoteVersion> {
     let spec = APIService::of(service.value()).spec();
-    let discovered = match (check_endpoints(aggregation, spec), &old) {
-        (Ok(()), Some(old)) if old.available && is_fresh => return old.clone(),
+    let route = aggregation.registry.cacher().webhooks().route(&backend(spec));
+    let endpoints = match route {
+        Some(Route::To { .. }) => Ok(()),
+        _ if route == Some(Route::Skip) || is_simulated(aggregation, service.value()) => {
+            report_simulated(aggregation, &service).await;
+            return None;
+        }
+        _ => check_endpoints(aggregation, spec),
+    };
+    let old = old.filter(|old| !old.is_simulated);
+    let discovered = match (endpoints, &old) {
+        (Ok(()), Some(old)) if old.available && is_fresh => return Some(old.clone()),
         (Ok(()), _) => discover(aggregation, service.value()).await,
         (Err(error), _) => Err(error),
     };
@@ -150,21 +174,56 @@ async fn check(
         Ok(_) => ("True", "Passed", "all checks passed".to_owned()),
         Err(error) => ("False", error.reason(), error.to_string()),
     };
-    if let Err(error) = write_condition(aggregation, &service, status, reason, &message).await {
-        let name = meta::of(service.value()).name();
-        tracing::warn!(service = name, %error, "failed to update the APIService status");
-    }
+    report(aggregation, &service, status, reason, &message).await;
     let available = discovered.is_ok();
     let stale = Discovered { resources: old.unwrap_or_default().resources, openapi_url: None };
     let Discovered { resources, openapi_url } = discovered.unwrap_or(stale);
-    RemoteVersion {
+    Some(RemoteVersion {
         group: spec.group().to_owned(),
         version: spec.version().to_owned(),
         group_priority: spec.group_priority_minimum(),
         version_priority: spec.version_priority(),
         available,
+        is_simulated: false,
         resources,
         openapi_url,
+    })
+}
+
+fn is_simulated(aggregation: &Aggregation, service: &Value) -> bool {
+    let (cacher, service) = (aggregation.registry.cacher(), APIService::of(service));
+    let webhooks = cacher.webhooks();
+    webhooks.is_copy()
+        || webhooks.simulated_nodes().exist()
+            && match services::backing(cacher.cache(), &backend(service.spec())) {
+                Backing::Simulated(_) => true,
+                Backing::Real => false,
+                // It stays so when the pods are deleted, which happens first when their namespace is.
+                Backing::NoService | Backing::NoEndpoints => {
+                    service.status().conditions().iter().any(|condition| condition.reason() == SIMULATED)
+                }
+            }
+}
+
+async fn report_simulated(aggregation: &Aggregation, service: &Object) {
+    let Service { namespace, name, .. } = backend(APIService::of(service.value()).spec());
+    let (status, message) = match meta::of(service.value()).name() {
+        simulated_metrics::NAME => ("True", "the API server reports the usage of simulated pods".to_owned()),
+        _ => (
+            "False",
+            format!(
+                "no real pod serves this API, so it is left out of discovery. Send its calls to a program on this \
+                 machine with `binnacle route service {namespace}/{name} ADDRESS`"
+            ),
+        ),
+    };
+    report(aggregation, service, status, SIMULATED, &message).await;
+}
+
+async fn report(aggregation: &Aggregation, service: &Object, status: &str, reason: &str, message: &str) {
+    if let Err(error) = write_condition(aggregation, service, status, reason, message).await {
+        let name = meta::of(service.value()).name();
+        tracing::warn!(service = name, %error, "failed to update the APIService status");
     }
 }
 

@@ -25,6 +25,7 @@ use outbound::{Endpoint, Identity, Options, Service, Trust};
 use parking_lot::Mutex;
 use proxy::{ForwardError, ForwardedRequest, Proxies};
 use registry::Registry;
+use rehearsal::routes::Route;
 use storage::object::Object;
 use tokio::sync::Notify;
 
@@ -39,8 +40,8 @@ const PREFIX: &str = "x-remote-";
 pub struct Aggregation {
     pub(crate) registry: Arc<Registry>,
     proxies: Arc<Proxies>,
-    /// By the name of the APIService, with the `spec` for which each was created.
-    pub(crate) endpoints: Mutex<HashMap<String, (Value, Endpoint)>>,
+    /// By the name of the APIService, with the `spec` and the route for which each was created.
+    pub(crate) endpoints: Mutex<HashMap<String, (Value, Option<Route>, Endpoint)>>,
     pub(crate) remote_apis: Mutex<Arc<RemoteApis>>,
     /// Notified if a server did not answer, so that its availability is checked at once.
     pub(crate) recheck: Notify,
@@ -85,15 +86,24 @@ impl Aggregation {
     /// The server of an APIService.
     pub(crate) fn endpoint(&self, service: &Value) -> Result<Endpoint, outbound::ConfigError> {
         let (name, spec) = (meta::of(service).name(), APIService::of(service).spec());
-        let endpoints = &self.endpoints;
-        if let Some((_, endpoint)) = endpoints.lock().get(name).filter(|(known, _)| known == spec.json()) {
+        let (config, webhooks, backend) =
+            (self.registry.config(), self.registry.cacher().webhooks(), backend(spec));
+        let route = webhooks.route(&backend);
+        if let Some((known, known_route, endpoint)) = self.endpoints.lock().get(name)
+            && (known, *known_route) == (spec.json(), route)
+        {
             return Ok(endpoint.clone());
         }
-        let resolver = self.registry.cacher().webhooks().resolver();
-        let endpoint =
-            Endpoint::of_service(backend(spec), "", resolver, options(self.registry.config(), spec)?)?;
-        let endpoint = endpoint.through(self.registry.config().egress.cluster.as_ref());
-        endpoints.lock().insert(name.to_owned(), (spec.json().clone(), endpoint.clone()));
+        let options = options(config, spec)?;
+        let endpoint = match route {
+            Some(Route::To { address, verifies }) => {
+                let options = if verifies { options } else { Options { trust: Trust::Anyone, ..options } };
+                Endpoint::of_service(backend, "", &outbound::resolve_to(address), options)?
+            }
+            _ => Endpoint::of_service(backend, "", webhooks.resolver(), options)?
+                .through(config.egress.cluster.as_ref()),
+        };
+        self.endpoints.lock().insert(name.to_owned(), (spec.json().clone(), route, endpoint.clone()));
         Ok(endpoint)
     }
 

@@ -6,5 +6,6 @@ pub mod availability;
 mod forward;
 pub mod openapi;
 pub mod remote_apis;
+mod simulated_metrics;
 
 pub use forward::Aggregation;

@@ -71,7 +71,7 @@ async fn fetch(
     let prefix = format!("/apis/{}/{}/", version.group, version.version);
     let before = || old.documents.get(&prefix).cloned();
     let asked = async {
-        let service = aggregation.find(&prefix).filter(|_| version.available)?;
+        let service = aggregation.find(&prefix).filter(|_| version.available && !version.is_simulated)?;
         let endpoint = aggregation.endpoint(service.value()).ok()?;
         // Servers without a document are common.
         get(&endpoint, PATH).await.ok()

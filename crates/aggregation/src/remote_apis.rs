@@ -18,6 +18,8 @@ pub struct RemoteVersion {
     pub group_priority: i64,
     pub version_priority: i64,
     pub available: bool,
+    /// Whether this server answers in place of another (`simulated_metrics.rs`).
+    pub(crate) is_simulated: bool,
     /// The `resources` of the last APIResourceList.
     pub resources: Vec<Value>,
     /// URL of its OpenAPI document, with a hash of the content.

@@ -160,6 +160,9 @@ async fn authorize_and_dispatch(
 ) -> Result<Response<Body>, Status> {
     let mut request =
         server.authorizer().authorize(server.cacher(), caller, info, parts, body, audit, deadline).await?;
+    if server.aggregation().simulates(&request.info().path) {
+        return Box::pin(server.aggregation().simulate_metrics(&request)).await;
+    }
     let mut api_service = server.aggregation().find(&request.info().path);
     if api_service.is_none() && request.find_new_kinds(server.cacher()).await {
         api_service = server.aggregation().find(&request.info().path);

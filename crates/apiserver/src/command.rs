@@ -11,13 +11,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use apiconfig::{Config, ConfigError, TlsError};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use storage::StoreClients;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 pub use crate::flags::logging::{LogFormat, LogOptions};
-use crate::{Flags, SelfSignedError, ServeError, StartError, self_signed, server_config, while_starting};
+use crate::{
+    ApiServer, Flags, SelfSignedError, ServeError, StartError, self_signed, server_config, while_starting,
+};
 
 const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections that may wait to be accepted; the kernel lowers it to `somaxconn`.
@@ -66,8 +70,17 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Like `main`; `install_log` is called once with what the flags say about the log. Traces are exported if it
 /// adds `telemetry::layer` to its subscriber.
-// Not generic, so that it is compiled with this crate and not with the binary.
 pub fn main_with_log(args: Vec<OsString>, install_log: fn(LogOptions)) -> ExitCode {
+    main_with_clients(args, install_log, Box::new(|_, stop| Box::pin(stop.cancelled_owned())))
+}
+
+/// Clients in the process of the server. They run until the token is cancelled, and the server serves until they have
+/// ended.
+pub type Clients = Box<dyn FnOnce(ApiServer, CancellationToken) -> BoxFuture<'static, ()>>;
+
+/// Like `main_with_log`, with `clients` beside the server.
+// Not generic, so that it is compiled with this crate and not with the binary.
+pub fn main_with_clients(args: Vec<OsString>, install_log: fn(LogOptions), clients: Clients) -> ExitCode {
     let mut warnings = Vec::new();
     let mut flags = match Flags::parse_from(args, &mut warnings) {
         Ok(flags) => flags,
@@ -91,7 +104,7 @@ pub fn main_with_log(args: Vec<OsString>, install_log: fn(LogOptions)) -> ExitCo
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("cannot start the runtime: {error}")),
     };
-    let outcome = runtime.block_on(run(flags, warnings));
+    let outcome = runtime.block_on(run(flags, warnings, clients));
     runtime.shutdown_timeout(Duration::from_secs(1));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -119,7 +132,7 @@ fn fail(text: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
+async fn run(flags: Flags, mut warnings: Vec<String>, clients: Clients) -> Result<(), RunError> {
     let config = flags.into_config(&mut warnings)?;
     for warning in &warnings {
         warn!("{warning}");
@@ -155,7 +168,12 @@ async fn run(flags: Flags, mut warnings: Vec<String>) -> Result<(), RunError> {
         }
     };
     info!("ready");
-    let served = server.serve(listener, tls, stop).await;
+    let (clients, clients_ended) = (clients(server.clone(), stop.clone()), CancellationToken::new());
+    let serving = async {
+        let _stops_clients = stop.drop_guard();
+        server.serve(listener, tls, clients_ended.clone()).await
+    };
+    let (served, ()) = tokio::join!(serving, clients.map(|()| clients_ended.cancel()));
     stopped.cancel();
     Ok(served?)
 }

@@ -37,7 +37,7 @@ use futures_util::future::BoxFuture;
 use http::Response;
 use http::header::USER_AGENT;
 use registry::Write;
-use storage::group_resource;
+use storage::{conversion, group_resource};
 use tokio::time::Instant;
 
 use crate::ApiServer;
@@ -65,6 +65,13 @@ pub(crate) fn dispatch(
 ) -> BoxFuture<'_, Result<Response<Body>, Status>> {
     Box::pin(async move {
         let custom = request.resource().and_then(|resource| resource.custom.clone());
+        let skipped =
+            request.resource().and_then(|resource| conversion::skipped(server.cacher().webhooks(), resource));
+        if let Some(why) = skipped {
+            request
+                .notes()
+                .warn(format!("skipped the conversion webhook, so only apiVersion is converted: {why}"));
+        }
         let mut response = route(server, request).await?;
         if let Some(warning) = custom.and_then(|custom| custom.deprecation()) {
             render::warn(&mut response, &[warning]);

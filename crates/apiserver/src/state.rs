@@ -71,6 +71,14 @@ impl ApiServer {
         self.0.system_objects_created.cancelled().await;
     }
 
+    /// Whether the server calls the webhook with this `clientConfig` neither at its URL nor at the pods of its Service.
+    pub fn bypasses_webhook(&self, client_config: &Value) -> bool {
+        let webhooks = self.cacher().webhooks();
+        let route =
+            outbound::Service::of_client_config(client_config).and_then(|service| webhooks.route(&service));
+        webhooks.is_copy() || route.is_some() || webhooks.skips(client_config).is_some()
+    }
+
     /// Cancelled when the server stops; then long-running responses end.
     pub(crate) fn shutdown(&self) -> &CancellationToken {
         &self.0.draining

@@ -60,15 +60,17 @@ impl Endpoint {
     /// The server of a webhook's `clientConfig`: `service` or `url`, and `caBundle`. Without a bundle the system's
     /// authorities are trusted. `Webhooks` keeps the endpoint for the next call.
     pub fn from_client_config(config: &Value, resolver: &Resolver) -> Result<Endpoint, ConfigError> {
-        let trust = Trust::of_bundle(&config["caBundle"])?;
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let reference = &config["service"];
-        if reference.is_object() {
-            let port = reference["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
-            let service =
-                Service { namespace: text(&reference["namespace"]), name: text(&reference["name"]), port };
-            let path = text(&reference["path"]);
-            return Endpoint::of_service(service, &path, resolver, Options { trust, ..Options::default() });
+        Endpoint::trusting(config, Trust::of_bundle(&config["caBundle"])?, resolver)
+    }
+
+    pub(crate) fn trusting(
+        config: &Value,
+        trust: Trust,
+        resolver: &Resolver,
+    ) -> Result<Endpoint, ConfigError> {
+        if let Some(service) = Service::of_client_config(config) {
+            let path = config["service"]["path"].as_str().unwrap_or_default();
+            return Endpoint::of_service(service, path, resolver, Options { trust, ..Options::default() });
         }
         match config["url"].as_str() {
             Some(url) if url.starts_with("https://") => {

@@ -67,9 +67,24 @@ pub struct Service {
     pub port: u16,
 }
 
+impl Service {
+    /// The Service that a webhook's `clientConfig` names.
+    pub fn of_client_config(config: &serde_json::Value) -> Option<Service> {
+        let reference = Some(&config["service"]).filter(|reference| reference.is_object())?;
+        let text = |field: &str| reference[field].as_str().unwrap_or_default().to_owned();
+        let port = reference["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
+        Some(Service { namespace: text("namespace"), name: text("name"), port })
+    }
+}
+
 /// Finds a server behind a Service: host or address, and port. Called for each new connection. The error says why there
 /// is none, for example `no endpoints available for service "NAME"`.
 pub type Resolver = Arc<dyn Fn(&Service) -> Result<(String, u16), String> + Send + Sync>;
+
+/// Finds every Service at one address.
+pub fn resolve_to(address: std::net::SocketAddr) -> Resolver {
+    Arc::new(move |_| Ok((address.ip().to_string(), address.port())))
+}
 
 pub fn full_body(bytes: impl Into<Bytes>) -> Body {
     http_body_util::Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()

@@ -23,6 +23,7 @@ enum Kind {
     ConnectAtUrl(Box<Endpoint>),
     ConnectAtSocket(String),
     Konnectivity(String),
+    Closed,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +36,8 @@ enum OpenError {
     Io(#[from] std::io::Error),
     #[error("the proxy answered {status:?}")]
     Refused { status: String },
+    #[error("this cluster is a copy, and calls no address outside of it")]
+    Closed,
 }
 
 impl Endpoint {
@@ -61,16 +64,27 @@ impl Proxy {
         Proxy(Arc::new(Kind::Konnectivity(socket.to_owned())))
     }
 
+    /// Refuses every connection, and looks no name up.
+    pub fn closed() -> Proxy {
+        Proxy(Arc::new(Kind::Closed))
+    }
+
+    pub fn is_closed(&self) -> bool {
+        matches!(*self.0, Kind::Closed)
+    }
+
     fn tunnel(self, host: &str, port: u16) -> BoxFuture<'static, Result<Box<dyn Io>, NotConnected>> {
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         Box::pin(async move {
             let opened = self.open(&address).await;
-            opened.map_err(|why| NotConnected(format!("dial tcp {address} through the egress proxy: {why}")))
+            let through = if self.is_closed() { "" } else { " through the egress proxy" };
+            opened.map_err(|why| NotConnected(format!("dial tcp {address}{through}: {why}")))
         })
     }
 
     async fn open(&self, address: &str) -> Result<Box<dyn Io>, OpenError> {
         let mut stream: Box<dyn Io> = match &*self.0 {
+            Kind::Closed => return Err(OpenError::Closed),
             Kind::Konnectivity(socket) => return Ok(konnectivity::tunnel(socket, address).await?),
             Kind::ConnectAtSocket(socket) => Box::new(connect_unix(socket).await?),
             Kind::ConnectAtUrl(proxy) => proxy.connector.clone().connect(proxy.url.clone()).await?,

@@ -1,11 +1,12 @@
 //! Caches the endpoints of webhooks by their configuration, so that calls share connections.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::{ConfigError, Endpoint, Proxy, Resolver};
+use crate::{ConfigError, Endpoint, Proxy, Resolver, Trust, resolve_to};
 
 /// Above this number, the least recently used endpoint is removed.
 const KEPT_MAX: usize = 256;
@@ -40,7 +41,31 @@ impl Webhooks {
 
     /// The server of a `clientConfig`, as `Endpoint::from_client_config` reads it.
     pub fn endpoint(&self, client_config: &Value) -> Result<Endpoint, ConfigError> {
-        let key = client_config.to_string();
+        let proxy = if client_config["service"].is_object() { &self.service_proxy } else { &self.url_proxy };
+        self.keep(client_config.to_string(), || {
+            Ok(Endpoint::from_client_config(client_config, &self.resolver)?.through(proxy.as_ref()))
+        })
+    }
+
+    /// Like `endpoint`, but the Service is at `address`, and is reached without a proxy. Unless it `verifies`, any
+    /// certificate is accepted.
+    pub fn endpoint_at(
+        &self,
+        client_config: &Value,
+        address: SocketAddr,
+        verifies: bool,
+    ) -> Result<Endpoint, ConfigError> {
+        self.keep(format!("{address} {verifies} {client_config}"), || {
+            let trust = if verifies { Trust::of_bundle(&client_config["caBundle"])? } else { Trust::Anyone };
+            Endpoint::trusting(client_config, trust, &resolve_to(address))
+        })
+    }
+
+    fn keep(
+        &self,
+        key: String,
+        make: impl FnOnce() -> Result<Endpoint, ConfigError>,
+    ) -> Result<Endpoint, ConfigError> {
         let mut kept = self.kept.lock();
         kept.uses += 1;
         let now = kept.uses;
@@ -48,8 +73,7 @@ impl Webhooks {
             *used = now;
             return Ok(endpoint.clone());
         }
-        let proxy = if client_config["service"].is_object() { &self.service_proxy } else { &self.url_proxy };
-        let endpoint = Endpoint::from_client_config(client_config, &self.resolver)?.through(proxy.as_ref());
+        let endpoint = make()?;
         if kept.endpoints.len() >= KEPT_MAX {
             let oldest = kept.endpoints.iter().min_by_key(|(_, (used, _))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| kept.endpoints.remove(&key));

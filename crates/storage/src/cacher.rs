@@ -14,7 +14,6 @@ use apiconfig::{Config, ConfigError};
 use apimachinery::kinds::{Catalog, Resource};
 use apimachinery::status::Status;
 use apirequest::User;
-use outbound::Webhooks;
 use parking_lot::Mutex;
 use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
@@ -26,8 +25,8 @@ use crate::crd::Crds;
 use crate::etcd::Storage;
 use crate::feed::Reader;
 use crate::object::Object;
-use crate::services;
 use crate::watch_cache::{KindCache, WatchCache};
+use crate::webhooks::{SimulatedNodes, Webhooks};
 
 pub struct Cacher {
     config: Arc<Config>,
@@ -70,10 +69,11 @@ impl Cacher {
     ) -> Result<(Cacher, Storage), OpenError> {
         let crds = Arc::new(Crds::new(config.builtin_kinds()));
         readers.push(crds.clone());
+        let simulated_nodes = Arc::new(SimulatedNodes::default());
+        readers.push(simulated_nodes.clone());
         let (storage, cache, stores) = stores::start(clients, &config, readers, tasks, &shutdown).await?;
         let cacher = Cacher {
-            webhooks: Webhooks::new(services::resolver(cache.clone()))
-                .through(config.egress.cluster.clone(), config.egress.control_plane.clone()),
+            webhooks: Webhooks::new(cache.clone(), &config.egress, simulated_nodes),
             config,
             storage: storage.clone(),
             cache,

@@ -19,11 +19,11 @@ use apimachinery::status::Status;
 use apimachinery::views::View;
 use apimachinery::views::apiextensionsv1::WebhookConversion;
 use apimachinery::{Value, managed_fields, meta, structural};
-use outbound::Webhooks;
 use parking_lot::Mutex;
 
 use crate::object::Object;
 use crate::record::Record;
+use crate::webhooks::{Skipped, Webhooks};
 
 /// Source: apiserver pkg/util/webhook, default of a webhook's client.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -167,6 +167,11 @@ fn webhook(resource: &Resource) -> Option<&Custom> {
     resource.custom.as_deref().filter(|custom| custom.converted_by_webhook)
 }
 
+/// Why the conversion webhook of a resource is not called. A conversion then changes only the `apiVersion`.
+pub fn skipped(webhooks: &Webhooks, resource: &Resource) -> Option<Skipped> {
+    webhooks.skips(WebhookConversion::of(webhook(resource)?.conversion_webhook()).client_config().json())
+}
+
 /// Number of objects in one review; at least one.
 fn batch_length(objects: &[Arc<Object>]) -> usize {
     let mut size_bytes = 0;
@@ -188,6 +193,13 @@ async fn convert(
     let what = format!("conversion webhook for {}, Kind={}", first.api_version(), first.kind());
     let failed = |why: &dyn std::fmt::Display| Status::unforeseen(format!("{what} failed: {why}"));
     let webhook = WebhookConversion::of(custom.conversion_webhook());
+    if webhooks.skips(webhook.client_config().json()).is_some() {
+        let mut objects: Vec<Value> = originals.iter().copied().cloned().collect();
+        for object in &mut objects {
+            meta::of_mut(object).set_type(to, first.kind());
+        }
+        return Ok(objects);
+    }
     let version = webhook
         .conversion_review_versions()
         .iter()

@@ -20,6 +20,7 @@ pub mod selection;
 pub mod services;
 mod store_revision;
 pub mod watch_cache;
+pub mod webhooks;
 
 pub use cacher::{Cacher, HealthError, ListMeta, OpenError, Store, StoreClients};
 pub use names::{group_kind, group_resource, item};

@@ -15,8 +15,6 @@ use crate::item;
 use crate::object::Object;
 use crate::watch_cache::WatchCache;
 
-/// Suffix of the kubelet version of nodes that `binnacle up` simulates.
-const SIMULATED: &str = "-simulated";
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// An address that serves a port of a Service.
@@ -26,6 +24,17 @@ pub struct Backend {
     pub port: u16,
     /// The pod behind it, if the endpoint names one.
     pub pod: Option<String>,
+    node: Option<String>,
+}
+
+/// What is behind a Service, whether it is ready or not.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Backing {
+    NoService,
+    NoEndpoints,
+    /// Only simulated pods, one of them on this node.
+    Simulated(String),
+    Real,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +45,12 @@ enum ResolveError<'a> {
     NoPort { name: &'a str, port: u16 },
     #[error("no endpoints available for service {name:?}")]
     NoEndpoints { name: &'a str },
-    #[error("the pods of service {name:?} are simulated, as is their node {node}")]
-    Simulated { name: &'a str, node: String },
+    #[error(
+        "the pods of service {name:?} are simulated, as is their node {node}. Send the calls to a program on this \
+         machine with `binnacle route service {namespace}/{name} ADDRESS`, or skip them with `binnacle route service \
+         {namespace}/{name} skip` or `binnacle up --simulated-webhooks skip`"
+    )]
+    Simulated { namespace: &'a str, name: &'a str, node: String },
 }
 
 /// For webhooks and aggregated APIs.
@@ -54,14 +67,53 @@ fn resolve<'a>(cache: &WatchCache, service: &'a Service) -> Result<(String, u16)
     }
     let port_name = port_name(&object, port).ok_or(ResolveError::NoPort { name, port })?;
     let mut backends = backends(cache, namespace, name, &port_name);
-    if backends.is_empty() {
-        return Err(ResolveError::NoEndpoints { name });
+    let mut simulated = None;
+    while !backends.is_empty() {
+        let chosen = backends.swap_remove(rand::rng().random_range(0..backends.len()));
+        match simulated_node_of(cache, namespace, chosen.pod.as_deref(), chosen.node.as_deref()) {
+            None => return Ok((chosen.address, chosen.port)),
+            node => simulated = node,
+        }
     }
-    let chosen = backends.swap_remove(rand::rng().random_range(0..backends.len()));
-    let pod = chosen.pod.and_then(|pod| core(cache, "pods", &item(namespace, &pod)));
-    match pod.and_then(|pod| simulated_node(cache, &pod)) {
-        Some(node) => Err(ResolveError::Simulated { name, node }),
-        None => Ok((chosen.address, chosen.port)),
+    Err(simulated.map_or(ResolveError::NoEndpoints { name }, |node| ResolveError::Simulated {
+        namespace,
+        name,
+        node,
+    }))
+}
+
+pub fn backing(cache: &WatchCache, Service { namespace, name, .. }: &Service) -> Backing {
+    let Some(service) = find(cache, namespace, name) else { return Backing::NoService };
+    if corev1::Service::of(service.value()).spec().type_() == "ExternalName" {
+        return Backing::Real;
+    }
+    let mut backing = Backing::NoEndpoints;
+    for slice in slices(cache, namespace, name) {
+        for endpoint in EndpointSlice::of(slice.value()).endpoints() {
+            match simulated_node_of(cache, namespace, pod_of(endpoint), endpoint.node_name()) {
+                Some(node) => backing = Backing::Simulated(node),
+                None => return Backing::Real,
+            }
+        }
+    }
+    backing
+}
+
+fn pod_of(endpoint: Endpoint<'_>) -> Option<&str> {
+    let target = endpoint.target_ref();
+    (target.kind() == "Pod").then(|| target.name())
+}
+
+/// The node of an endpoint's pod if it is simulated. The endpoint still names the node when the pod is gone.
+fn simulated_node_of(
+    cache: &WatchCache,
+    namespace: &str,
+    pod: Option<&str>,
+    node: Option<&str>,
+) -> Option<String> {
+    match core(cache, "pods", &item(namespace, pod?)) {
+        Some(pod) => simulated_node(cache, &pod),
+        None => if_simulated(cache, node?),
     }
 }
 
@@ -102,22 +154,24 @@ fn of_slice(slice: &Value, port_name: &str) -> Vec<Backend> {
     let Some(port) = port.and_then(|port| u16::try_from(port.port()?).ok()) else { return Vec::new() };
     let ready = slice.endpoints().iter().filter(|endpoint| endpoint.conditions().ready() != Some(false));
     let backend = |endpoint: Endpoint<'_>| {
-        let target = endpoint.target_ref();
-        let pod = (target.kind() == "Pod").then(|| target.name().to_owned());
-        Some(Backend { address: endpoint.addresses().first()?.to_owned(), port, pod })
+        let (pod, node) = (pod_of(endpoint).map(str::to_owned), endpoint.node_name().map(str::to_owned));
+        Some(Backend { address: endpoint.addresses().first()?.to_owned(), port, pod, node })
     };
     ready.filter_map(backend).collect()
 }
 
 /// The node of a pod if it is simulated. Then the pod's address is unused, or belongs to another machine.
 pub fn simulated_node(cache: &WatchCache, pod: &Object) -> Option<String> {
-    let name = corev1::Pod::of(pod.value()).spec().node_name();
+    if_simulated(cache, corev1::Pod::of(pod.value()).spec().node_name())
+}
+
+fn if_simulated(cache: &WatchCache, name: &str) -> Option<String> {
     let node = core(cache, "nodes", name)?;
     is_simulated(node.value()).then(|| name.to_owned())
 }
 
 pub fn is_simulated(node: &Value) -> bool {
-    corev1::Node::of(node).status().node_info().kubelet_version().ends_with(SIMULATED)
+    rehearsal::nodes::is_simulated(View::of(node))
 }
 
 #[cfg(test)]
@@ -139,6 +193,7 @@ mod tests {
             address: address.to_owned(),
             port,
             pod: pod.map(str::to_owned),
+            node: None,
         };
         assert_eq!(
             of_slice(&slice, "web"),

@@ -39,7 +39,7 @@ pub(crate) fn definition(webhook: Value) -> Value {
 }
 
 /// Answers a ConversionReview. A rope of 13 cm cannot be converted.
-async fn convert(request: Request<Incoming>) -> Response<apiserver::Body> {
+pub(crate) async fn convert(request: Request<Incoming>) -> Response<apiserver::Body> {
     let review: Value = serde_json::from_slice(&request.collect().await.unwrap().to_bytes()).unwrap();
     let to = review["request"]["desiredAPIVersion"].as_str().unwrap().to_owned();
     let mut objects = review["request"]["objects"].as_array().unwrap().clone();

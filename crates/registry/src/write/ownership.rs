@@ -7,8 +7,8 @@ use apimachinery::kinds::{from_storage, to_storage};
 use apimachinery::patch::apply::{self, Versions};
 use apimachinery::rest::scale;
 use apimachinery::{Value, managed_fields, meta};
-use outbound::Webhooks;
 use storage::ownership::of_write;
+use storage::webhooks::Webhooks;
 
 use crate::Write;
 
