@@ -78,7 +78,10 @@ impl Client {
                 Ok(document) => served.add(&group, &version, View::of(&document)),
                 Err(error) if group.is_empty() => return Err(error),
                 Err(error) => {
-                    tracing::warn!(group, version, %error, "API discovery failed for a group version");
+                    // Not found: its last definition was deleted since the list of groups was read.
+                    if !error.is_not_found() {
+                        tracing::warn!(group, version, %error, "API discovery failed for a group version");
+                    }
                     served.complete = false;
                     served.failures.push(format!("{group}/{version}: {error}"));
                 }
