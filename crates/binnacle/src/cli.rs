@@ -4,6 +4,8 @@
 //! `scheduler`, `controllers` and `ctl` take the flags of the programs that they replace. Their own crates parse
 //! them; they are listed here so that `--help` shows them.
 
+pub(crate) mod rehearsal;
+
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -54,6 +56,8 @@ pub(crate) enum Command {
     Doctor(Doctor),
     /// Show why a pod was placed on its node, or why it is pending
     Explain(Explain),
+    /// Send the calls of webhooks and APIServices to a program on this machine, or skip them
+    Route(rehearsal::Routing),
     /// Show a cluster live in the browser; `up` and `local-cluster` do it by themselves
     StatusPage(StatusPage),
     /// Show members, nodes, pods and the latest changes in the terminal, live
@@ -108,8 +112,8 @@ pub(crate) struct Up {
     #[arg(long, default_value = "binnacle-data")]
     pub(crate) dir: PathBuf,
     /// Simulated nodes: they keep their Lease and move pods to Running [default: 0]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=5000))]
-    pub(crate) nodes: Option<u16>,
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
+    pub(crate) nodes: Option<u32>,
     /// Addresses of Services: a CIDR, or one of each IP family [default: 10.0.0.0/16]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
@@ -149,6 +153,8 @@ pub(crate) struct Up {
     /// Where the status page listens: ADDRESS:PORT, a port of localhost, or `off` [default: a free port from 8500]
     #[arg(long, value_name = "ADDRESS", value_parser = page_address)]
     pub(crate) status_page: Option<PageAddress>,
+    #[command(flatten)]
+    pub(crate) rehearse: rehearsal::Rehearse,
 }
 
 /// Where the status page listens.
@@ -168,8 +174,8 @@ pub(crate) struct LocalCluster {
     #[arg(long, default_value = "binnacle-cluster")]
     pub(crate) dir: PathBuf,
     /// Simulated nodes [default: as in the last start, at first 0]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=5000))]
-    pub(crate) nodes: Option<u16>,
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
+    pub(crate) nodes: Option<u32>,
     /// Addresses of Services: a CIDR, or one of each IP family [default: as in the last start, at first 10.0.0.0/16]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
@@ -321,7 +327,7 @@ pub(crate) struct MemberProcess {
     #[arg(long, hide = true, default_value_t = Release::DEFAULT)]
     pub(crate) emulated_version: Release,
     #[arg(long, hide = true, default_value_t = 0)]
-    pub(crate) nodes: u16,
+    pub(crate) nodes: u32,
     #[arg(long, hide = true, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
     pub(crate) service_cluster_ip_range: ServiceRanges,
     #[arg(long, hide = true, default_value = "*", allow_hyphen_values = true)]

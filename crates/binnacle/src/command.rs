@@ -13,6 +13,7 @@ use tracing::Level;
 
 use crate::cli::{Cli, Command, Member};
 use crate::logging::{self, Format};
+use crate::{envtest, route};
 use crate::{explain, local_cluster, machines, manual, member, restore, shell, status_page, top, up};
 
 /// Names of replaced programs under which the binary can be started, and the subcommand for each.
@@ -41,6 +42,7 @@ pub fn main() -> ExitCode {
         Command::Up(options) => serve(up::run(options)),
         Command::LocalCluster(options) => block_on(local_cluster::run(options)),
         Command::Explain(options) => block_on(explain::run(options)),
+        Command::Route(options) => block_on(route::run(options)),
         Command::StatusPage(options) => block_on(status_page::run(options)),
         Command::Top(options) => block_on(top::run(options)),
         Command::Manual(options) => exit_code(manual::write(&options.folder)),
@@ -63,9 +65,14 @@ pub fn main() -> ExitCode {
             store::proxy::main(arguments, || logging::install(Format::Json, Level::INFO))
         }
         Command::Store(forwarded) => store::command::main(forwarded.arguments, logging::install_for_store),
-        Command::Apiserver(forwarded) => {
-            apiserver::command::main_with_log(forwarded.arguments, logging::install_for_apiserver)
-        }
+        Command::Apiserver(forwarded) => match envtest::clients() {
+            Ok(clients) => apiserver::command::main_with_clients(
+                forwarded.arguments,
+                logging::install_for_apiserver,
+                clients,
+            ),
+            Err(error) => exit_code(Err(error)),
+        },
         Command::Scheduler(forwarded) => {
             logging::install(Format::Json, Level::INFO);
             scheduler::command::main(forwarded.arguments)

@@ -64,14 +64,14 @@ impl ControlPlaneBuilder {
         let controllers = controllers.map_err(|error| Error::Start(error.to_string()))?;
         let release = self.emulated_version.as_deref().map(Release::emulated).transpose();
         let release = release.map_err(|error| Error::Start(format!("invalid emulated version: {error}")))?;
-        let work = move |context| run(self.nodes, controllers, release, context);
+        let work = move |context| run(self.nodes.map(u32::from), controllers, release, context);
         let (host, places) = Host::start(self.dir, member::runtime, work).await?;
         Ok(ControlPlane { host, places })
     }
 }
 
 async fn run(
-    nodes: Option<u16>,
+    nodes: Option<u32>,
     controllers: Option<controllers::Selection>,
     emulated_version: Option<Release>,
     context: Context<Places>,

@@ -4,6 +4,7 @@
 //! lock            held while a process uses the folder; has its id
 //! settings.json   what is remembered from the last start
 //! flags.json      of `up`: its other flags
+//! copy.json       of `up --from`: marks the cluster as a copy
 //! joined.json     of `up --join`: the name of this member, and the members of the cluster when it joined
 //! admin.kubeconfig, pki/, audit.log
 //! data/           of `up`: the store's data directory
@@ -43,7 +44,7 @@ pub(crate) enum Layout {
 #[serde(default)]
 pub(crate) struct Settings {
     /// Simulated nodes.
-    pub(crate) nodes: u16,
+    pub(crate) nodes: u32,
     /// Members of a cluster; 0 if there is none yet.
     pub(crate) members: u8,
     /// Peer ports of the members. They cannot change after the first start.

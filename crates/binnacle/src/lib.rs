@@ -24,12 +24,14 @@ mod host;
 mod cli;
 #[doc(hidden)]
 pub mod command;
+mod envtest;
 mod explain;
 mod kubeconfig;
 mod local_cluster;
 mod logging;
 mod manual;
 mod restore;
+mod route;
 mod shell;
 mod signals;
 mod status_page;
@@ -38,11 +40,13 @@ mod up;
 
 // Used by both.
 mod config_file;
+mod copy;
 mod folder;
 mod machines;
 mod member;
 mod pki;
 mod ports;
+mod rehearse;
 
 pub use control_plane::{ControlPlane, ControlPlaneBuilder};
 pub use embedded_store::{Store, StoreBuilder};

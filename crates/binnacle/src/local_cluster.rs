@@ -192,7 +192,7 @@ struct Launcher {
     program: PathBuf,
     pki_dir: PathBuf,
     initial_cluster: String,
-    nodes: u16,
+    nodes: u32,
     service_ranges: ServiceRanges,
     controllers: controllers::Selection,
     emulated_version: apimachinery::version::Release,

@@ -69,6 +69,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         has_joined: false,
         encrypts_secrets: false,
         parts: Parts::of(options.emulated_version),
+        rehearsal: Default::default(),
     };
     let member = Running::start(Arc::new(plan), &pki, &options.dir, stop.token()).await?;
     println!("{READY_PREFIX}{}", std::process::id());
@@ -138,6 +139,7 @@ impl Running {
             if plan.advertised.is_some() {
                 roster.register(&plan.name, &plan.api_url()).await?;
             }
+            plan.rehearsal.fill_store(roster.client(), &config, log_dir).await?;
             anyhow::Ok((apiserver::start(config, roster.client(), serving.clone()).await?, roster))
         };
         let api = tokio::select! {
@@ -176,13 +178,20 @@ impl Running {
             }
         });
         api.ready().await;
+        let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
+        let set_up = ended.run_until_cancelled(plan.rehearsal.set_up(&admin, plan.simulated_nodes)).await;
         let (mut clients, parts) = (tokio::task::JoinSet::new(), ended.child_token());
         start_scheduler(&plan, &api, &parts, &ended, &mut clients);
         start_controllers(&plan, controllers, &api, &parts, &ended, &mut clients);
         clients.spawn(certificates::renew(plan.clone(), pki.clone(), parts));
         info!(member = plan.name, api = %plan.api, "ready to serve requests");
         unless_started.disarm();
-        Ok(Running { ended, roster, shutdown, store_ended, clients, serving, api_ended })
+        let running = Running { ended, roster, shutdown, store_ended, clients, serving, api_ended };
+        if let Some(Err(error)) = set_up {
+            running.stop().await?;
+            return Err(error);
+        }
+        Ok(running)
     }
 
     /// Ends the parts in order, the store last; returns the first failure.
@@ -280,10 +289,10 @@ pub(crate) async fn open_store(
     }
 }
 
-/// An in-process client of the API server that acts as `user`.
-fn local_client(api: &apiserver::ApiServer, user: &str, groups: &[&str], agent: &str) -> Client {
+/// An in-process client of the API server that acts as `user`. Warnings are about users' objects, and are for them.
+pub(crate) fn local_client(api: &apiserver::ApiServer, user: &str, groups: &[&str], agent: &str) -> Client {
     let identity = apiserver::User::new(user, &[groups, &["system:authenticated"]].concat());
-    Client::new(Transport::local(api.local(identity)), agent)
+    Client::new(Transport::local(api.local(identity)), agent).without_warnings()
 }
 
 fn start_scheduler(
@@ -316,6 +325,22 @@ fn start_controllers(
     ended: &CancellationToken,
     tasks: &mut tokio::task::JoinSet<Result<()>>,
 ) {
+    let running = run_controllers(api, config, Some(plan.simulated_nodes), parts.clone());
+    let ended = ended.clone();
+    tasks.spawn(async move {
+        let _guard = ended.drop_guard();
+        running.await;
+        Ok(())
+    });
+}
+
+/// Runs the controllers until `stop`, and with a number of `nodes` the simulated nodes.
+pub(crate) fn run_controllers(
+    api: &apiserver::ApiServer,
+    config: controllers::Config,
+    nodes: Option<u32>,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> + Send + use<> {
     let client = local_client(api, "system:kube-controller-manager", &[], "binnacle-controllers");
     let server = api.clone();
     let of_account = move |account: &str| {
@@ -329,13 +354,11 @@ fn start_controllers(
     };
     let identities = controllers::Identities::Local(Arc::new(of_account));
     let config = controllers::Config { identities, ..config };
-    let nodes = local_client(api, "binnacle:simulated-nodes", &["system:nodes"], "binnacle-nodes");
-    let (identity, alone, count) = (plan.name.clone(), plan.is_alone(), plan.simulated_nodes);
-    let (parts, ended) = (parts.clone(), ended.clone());
-    tasks.spawn(async move {
-        let _guard = ended.drop_guard();
-        let nodes = simulator::run(nodes, &identity, alone, count, parts.clone());
-        futures_util::future::join(nodes, controllers::run(client, config, parts)).await;
-        Ok(())
-    });
+    let of_nodes = local_client(api, "binnacle:simulated-nodes", &["system:nodes"], "binnacle-nodes");
+    async move {
+        let identity = config.identity.clone();
+        let nodes =
+            nodes.map(|count| simulator::simulate(of_nodes, &identity, config.alone, count, stop.clone()));
+        tokio::join!(futures_util::future::OptionFuture::from(nodes), controllers::run(client, config, stop));
+    }
 }

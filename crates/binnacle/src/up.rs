@@ -22,6 +22,7 @@ use crate::machines::join::{Invitation, Joined};
 use crate::machines::{commands, token};
 use crate::member::{self, Plan, Running};
 use crate::pki::Pki;
+use crate::rehearse::Rehearsal;
 use crate::shell::{by_name, program, quoted_path, reachable, say};
 use crate::signals;
 use crate::status_page;
@@ -69,6 +70,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     let mut flags = earlier.clone().overridden_by(options)?;
     let mut parts = flags.parts()?;
     let (mut joined, has_data) = (Joined::read(&options.dir)?, folder::has_single_member(&options.dir));
+    let rehearsal = Rehearsal::prepare(options, &parts, &stop).await?;
     let invitation = match options.join.as_ref().filter(|_| joined.is_none()) {
         Some(url) => {
             let dir = options.dir.display();
@@ -80,11 +82,12 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     flags.advertise = flags.advertise.or(invitation.as_ref().map(|invitation| invitation.own_address));
     let (folder, (reserved, [api, store, peer])) =
         Folder::claim(&options.dir, Layout::Single, || flags.reserve())?;
+    rehearsal.mark(&folder)?;
     let pki_dir = folder.path().join("pki");
     let mut settings = folder::settings(folder.path())?;
     let mut service_ranges = match parts.has_apiserver_flag("service-cluster-ip-range") {
         true => Some(options.service_cluster_ip_range.clone().unwrap_or(parts.apiserver.service_ranges()?)),
-        false => options.service_cluster_ip_range.clone(),
+        false => options.service_cluster_ip_range.clone().or(rehearsal.service_ranges()),
     };
     if let Some((invitation, address)) = invitation.zip(flags.advertise) {
         let joining = stop.run_until_cancelled(invitation.join((address, peer.port()).into()));
@@ -124,11 +127,12 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         initial_cluster: joined.map(|joined| joined.members).unwrap_or_default(),
         simulated_nodes: settings.nodes,
         service_ranges,
-        controllers: flags.controllers()?,
+        controllers: flags.controllers(rehearsal.controllers())?,
         server_names: flags.tls_san.clone(),
         is_durable,
         encrypts_secrets: options.encrypt_secrets,
         parts,
+        rehearsal,
     });
     let kubeconfig = folder.path().join("admin.kubeconfig");
     // With other members, the file that is there stays usable while this one waits for them.
@@ -213,7 +217,7 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
         None => (format!("https://{}", by_name(plan.api)), format!("http://{}", by_name(plan.store))),
     };
     say(&format!("binnacle is ready after {elapsed_ms} ms: API {api}, store {store}"));
-    growth.iter().for_each(|line| say(line));
+    growth.iter().chain(&plan.rehearsal.notes).for_each(|line| say(line));
     say("Type in another terminal:");
     say(&format!("  export KUBECONFIG={}", quoted_path(&started.kubeconfig)));
     say("  kubectl get nodes,pods -A");
@@ -224,7 +228,9 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
     } else {
         say("  kubectl create deployment web --image=registry.example/web --replicas=2");
         say(match plan.simulated_nodes {
-            0 => "  kubectl get pods        # Pending until there are nodes: start with --nodes 3",
+            0 if !plan.rehearsal.has_nodes() => {
+                "  kubectl get pods        # Pending until there are nodes: start with --nodes 3"
+            }
             _ => "  kubectl rollout status deployment web",
         });
         say(&format!("  {program} explain pod POD"));

@@ -7,6 +7,7 @@
 //! Not here: buckets and values (rows.rs), a data directory from a database (restore.rs).
 
 mod export;
+pub mod keys;
 pub mod restore;
 pub(crate) mod rows;
 

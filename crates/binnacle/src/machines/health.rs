@@ -10,6 +10,7 @@ use apimachinery::views::View as _;
 use apimachinery::views::admissionregistrationv1::{ValidatingWebhook, ValidatingWebhookConfiguration};
 use apimachinery::views::corev1::Service;
 use apimachinery::views::discoveryv1::EndpointSlice;
+use apiserver::ApiServer;
 use futures_util::future::join_all;
 use kubeclient::{Client, ListOptions};
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,13 @@ pub(super) struct Webhook {
     pub(super) error: Option<String>,
 }
 
-pub(super) async fn report(name: &str, pki_dir: &Path, data_dir: &Path, client: &Client) -> Result<Value> {
+pub(super) async fn report(
+    name: &str,
+    pki_dir: &Path,
+    data_dir: &Path,
+    client: &Client,
+    server: &ApiServer,
+) -> Result<Value> {
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let (began_ms, dir) = (now_ms(), data_dir.to_owned());
     let synced = tokio::task::spawn_blocking(move || sync_time(&dir)).await?;
@@ -67,7 +74,7 @@ pub(super) async fn report(name: &str, pki_dir: &Path, data_dir: &Path, client: 
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
         certificates: certificates(name, pki_dir),
-        webhooks: timeout(WEBHOOKS_TIMEOUT, webhooks(client)).await.ok().and_then(Result::ok),
+        webhooks: timeout(WEBHOOKS_TIMEOUT, webhooks(client, server)).await.ok().and_then(Result::ok),
         ended_ms: now_ms(),
     };
     Ok(serde_json::to_value(report)?)
@@ -110,7 +117,7 @@ fn certificates(member: &str, pki_dir: &Path) -> Vec<Certificate> {
     names.into_iter().filter_map(read).collect()
 }
 
-async fn webhooks(client: &Client) -> Result<Vec<Webhook>> {
+async fn webhooks(client: &Client, server: &ApiServer) -> Result<Vec<Webhook>> {
     let mut configurations = Vec::new();
     for plural in ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"] {
         let listed =
@@ -123,6 +130,9 @@ async fn webhooks(client: &Client) -> Result<Vec<Webhook>> {
     for (configuration, object) in &configurations {
         // Both kinds say in the same fields where a webhook is.
         for webhook in ValidatingWebhookConfiguration::of(object).webhooks().iter() {
+            if server.bypasses_webhook(webhook.client_config().json()) {
+                continue;
+            }
             checks.push(async move {
                 let error = reach(client, webhook).await.err().map(|error| format!("{error:#}"));
                 Webhook { configuration: configuration.clone(), name: webhook.name().to_owned(), error }

@@ -42,7 +42,7 @@ pub(crate) struct Welcome {
     /// Of the folder `pki`.
     pub(crate) files: BTreeMap<String, String>,
     pub(crate) service_ranges: String,
-    pub(crate) simulated_nodes: u16,
+    pub(crate) simulated_nodes: u32,
     pub(crate) emulated_version: Option<String>,
 }
 

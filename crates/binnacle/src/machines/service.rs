@@ -41,7 +41,7 @@ pub(crate) struct Service {
     pub(crate) store_certificate: Option<KeyPairFiles>,
     pub(crate) data_dir: PathBuf,
     pub(crate) service_ranges: ServiceRanges,
-    pub(crate) simulated_nodes: u16,
+    pub(crate) simulated_nodes: u32,
     pub(crate) release: Release,
 }
 
@@ -60,7 +60,7 @@ impl Service {
                 ("GET", ["members"]) => self.members().await,
                 ("DELETE", ["members", name]) => self.remove(name).await,
                 ("GET", ["health"]) => {
-                    health::report(&self.name, self.pki.dir(), &self.data_dir, &client).await
+                    health::report(&self.name, self.pki.dir(), &self.data_dir, &client, &request.server).await
                 }
                 ("POST", ["join"]) => self.admit(&client, &request.user, request.body).await,
                 _ => Err(Status::no_such_resource().into()),

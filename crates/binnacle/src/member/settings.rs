@@ -9,6 +9,7 @@ use apimachinery::cidr::ServiceRanges;
 use super::certificates::{Certificates, FRONT_PROXY, machine_name};
 use crate::config_file::Parts;
 use crate::pki::Pki;
+use crate::rehearse::Rehearsal;
 use crate::shell::reachable;
 
 /// At most about 20 MB: the current log and a few older, compressed ones.
@@ -31,7 +32,7 @@ pub(crate) struct Plan {
     pub(crate) initial_cluster: Vec<(String, String)>,
     /// Whether the cluster existed before this member.
     pub(crate) has_joined: bool,
-    pub(crate) simulated_nodes: u16,
+    pub(crate) simulated_nodes: u32,
     pub(crate) service_ranges: ServiceRanges,
     pub(crate) controllers: controllers::Selection,
     /// More names and addresses for the API server's certificate.
@@ -41,6 +42,7 @@ pub(crate) struct Plan {
     /// Whether to make a key for Secrets. One that exists is always used.
     pub(crate) encrypts_secrets: bool,
     pub(crate) parts: Parts,
+    pub(crate) rehearsal: Rehearsal,
 }
 
 impl Plan {
@@ -140,6 +142,7 @@ impl Plan {
             service_account_signing_key_file: Some(pki.service_account_key()?),
             ..self.parts.apiserver.clone()
         };
+        self.rehearsal.confine(&mut config);
         // Tokens of the usual issuer stay valid.
         config.service_account_issuers.push(SERVICE_ACCOUNT_ISSUER.to_owned());
         if !self.parts.has_apiserver_flag("kubelet-preferred-address-types") {

@@ -59,8 +59,8 @@ impl Flags {
         })
     }
 
-    pub(super) fn controllers(&self) -> Result<controllers::Selection> {
-        self.controllers.as_deref().unwrap_or("*").parse().map_err(anyhow::Error::msg)
+    pub(super) fn controllers(&self, by_default: &str) -> Result<controllers::Selection> {
+        self.controllers.as_deref().unwrap_or(by_default).parse().map_err(anyhow::Error::msg)
     }
 
     pub(super) fn parts(&self) -> Result<Parts> {

@@ -164,7 +164,7 @@ fn check_empty(data_dir: &Path) -> Result<(), RestoreError> {
 }
 
 /// The file ends with the SHA-256 of its pages.
-fn check_hash(file: &File, progress: Progress<'_>) -> io::Result<Result<(), RestoreError>> {
+pub(super) fn check_hash(file: &File, progress: Progress<'_>) -> io::Result<Result<(), RestoreError>> {
     let size_bytes = file.metadata()?.len();
     let hash_size_bytes = HASH_SIZE_BYTES as u64;
     if size_bytes % 512 != hash_size_bytes {

@@ -1,0 +1,325 @@
+//! Reads a file of objects: YAML or JSON, lists and single objects, any number of documents, UTF-8 or UTF-16.
+//!
+//! The text is cut into the items of its lists, which are parsed one by one on all processors. So no tree of a whole
+//! list is in memory, and an error has the line of its object.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use apimachinery::{Value, json, meta};
+use serde::de::IgnoredAny;
+use yaml::DecodeError;
+
+use super::object::Object;
+use super::progress::Progress;
+
+const BOM: char = '\u{feff}';
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DumpError {
+    pub(super) line: usize,
+    pub(super) why: String,
+}
+
+/// A part of the text that can be parsed alone.
+struct Piece {
+    place: Range<usize>,
+    is_json: bool,
+    /// Of the list that it is an item of.
+    of_list: Type,
+}
+
+/// `apiVersion` and `kind`.
+type Type = (String, String);
+
+pub(super) fn read(bytes: Vec<u8>, keeps_secrets: bool) -> Result<Vec<Object>, DumpError> {
+    let text = decode(bytes)?;
+    let dump = Dump { text: &text, keeps_secrets };
+    match dump.parse(&dump.pieces(true)?) {
+        // An alias may refer to another item.
+        Err(error) if error.why.contains("anchor") => dump.parse(&dump.pieces(false)?),
+        parsed => parsed,
+    }
+}
+
+fn decode(bytes: Vec<u8>) -> Result<String, DumpError> {
+    let broken = |before: &str| DumpError {
+        line: before.matches('\n').count() + 1,
+        why: "this is neither UTF-8 nor UTF-16 text; save the file as UTF-8".to_owned(),
+    };
+    let unit = match bytes[..] {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => u16::from_be_bytes,
+        _ => {
+            return String::from_utf8(bytes).map_err(|error| {
+                broken(&String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]))
+            });
+        }
+    };
+    let ((pairs, rest), mut text) = (bytes.as_chunks(), String::new());
+    for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        text.push(letter.map_err(|_| broken(&text))?);
+    }
+    if rest.is_empty() { Ok(text) } else { Err(broken(&text)) }
+}
+
+fn type_of(object: &Value) -> Type {
+    (meta::of(object).api_version().to_owned(), meta::of(object).kind().to_owned())
+}
+
+fn is_list(object: &Value) -> bool {
+    meta::of(object).kind().ends_with("List") && meta::of(object).name().is_empty()
+}
+
+/// Whether a line begins with a mark of YAML's syntax, and not with a longer word.
+fn has_mark(line: &str, mark: &str) -> bool {
+    line.strip_prefix(mark).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace))
+}
+
+fn is_blank(line: &str) -> bool {
+    line.trim_start().chars().next().is_none_or(|first| first == '#')
+}
+
+struct Dump<'a> {
+    text: &'a str,
+    keeps_secrets: bool,
+}
+
+impl Dump<'_> {
+    /// `line` counts from 1 at the offset `at`.
+    fn error(&self, at: usize, line: usize, why: impl ToString) -> DumpError {
+        DumpError { line: self.text[..at].matches('\n').count() + line, why: why.to_string() }
+    }
+
+    fn lines(&self, place: Range<usize>) -> impl Iterator<Item = (usize, &str)> {
+        self.text[place.clone()]
+            .split_inclusive(['\n', '\r'])
+            .scan(place.start, |at, line| Some((std::mem::replace(at, *at + line.len()), line)))
+    }
+
+    fn pieces(&self, cuts_yaml_lists: bool) -> Result<Vec<Piece>, DumpError> {
+        let (mut documents, mut start) = (Vec::new(), 0);
+        for (at, line) in self.lines(0..self.text.len()) {
+            // Files that were joined may each have a byte-order mark.
+            let bare = line.trim_start_matches(BOM);
+            let is_separator = has_mark(bare, "---") || has_mark(bare, "...");
+            let is_directive = bare.starts_with("%YAML ");
+            if is_separator || is_directive || bare.len() < line.len() {
+                documents.push(start..at);
+                start = at + line.len()
+                    - if is_directive { 0 } else { bare.len() - 3 * usize::from(is_separator) };
+            }
+        }
+        documents.push(start..self.text.len());
+        let mut pieces = Vec::new();
+        for place in documents {
+            let text = self.text[place.clone()].trim_start();
+            let is_json = text.starts_with(['{', '['])
+                && text
+                    .trim_start_matches(|letter: char| letter.is_whitespace() || "{[".contains(letter))
+                    .starts_with('"');
+            if is_json {
+                self.cut_json(place, &mut pieces)?;
+            } else if !(cuts_yaml_lists && self.cut_yaml(place.clone(), &mut pieces)?) {
+                pieces.push(Piece { place, is_json, of_list: Type::default() });
+            }
+        }
+        Ok(pieces)
+    }
+
+    /// Returns whether the document is a list in block style, or several that were written one after the other.
+    fn cut_yaml(&self, place: Range<usize>, pieces: &mut Vec<Piece>) -> Result<bool, DumpError> {
+        // The document with empty lines in place of its items.
+        let (mut frame, mut items) = (String::new(), Vec::<Range<usize>>::new());
+        let (mut is_in_items, mut item_indent) = (false, None);
+        for (at, line) in self.lines(place.clone()) {
+            let content = line.trim_start_matches(' ');
+            let indent = line.len() - content.len();
+            let begins =
+                is_in_items && has_mark(content, "-") && item_indent.is_none_or(|known| known == indent);
+            if begins {
+                item_indent = Some(indent);
+                items.push(at..at);
+            }
+            match items
+                .last_mut()
+                .filter(|_| item_indent.is_some() && (begins || indent > 0 || is_blank(line)))
+            {
+                Some(item) => {
+                    item.end = at + line.len();
+                    frame.extend(line.ends_with('\n').then_some('\n'));
+                }
+                None => {
+                    frame.push_str(line);
+                    if !is_blank(line) {
+                        (is_in_items, item_indent) =
+                            (line.strip_prefix("items:").is_some_and(is_blank), None);
+                    }
+                }
+            }
+        }
+        if items.is_empty() {
+            return Ok(false);
+        }
+        let (list, duplicates) =
+            yaml::decode(frame.as_bytes()).map_err(|error| self.yaml_error(place.start, error))?;
+        let mut kinds = frame.lines().filter(|line| line.starts_with("kind:"));
+        if meta::of(&list).kind().is_empty() {
+            let why = "the list has no `kind`, which kubectl writes after the items: the file may be cut off";
+            return Err(self.error(place.start, frame.matches('\n').count().max(1), why));
+        }
+        if !is_list(&list) || kinds.any(|line| !line.contains("List")) {
+            return Ok(false);
+        }
+        let of_list = if duplicates.is_empty() { type_of(&list) } else { Type::default() };
+        pieces.extend(items.into_iter().map(|place| Piece {
+            place,
+            is_json: false,
+            of_list: of_list.clone(),
+        }));
+        Ok(true)
+    }
+
+    /// Any number of values, one after the other.
+    fn cut_json(&self, place: Range<usize>, pieces: &mut Vec<Piece>) -> Result<(), DumpError> {
+        let text = &self.text[place.clone()];
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+        let mut start = place.start;
+        while let Some(value) = values.next() {
+            if let Err(error) = value {
+                let why = error.to_string();
+                return Err(self.error(
+                    place.start,
+                    error.line(),
+                    why.split(" at line ").next().unwrap_or_default(),
+                ));
+            }
+            let whole = self.skip_space(start)..place.start + values.byte_offset();
+            start = whole.end;
+            let (places, of_list) =
+                self.items_of_json(whole.clone()).unwrap_or_else(|| (Vec::from([whole]), Type::default()));
+            pieces.extend(places.into_iter().map(|place| Piece {
+                place,
+                is_json: true,
+                of_list: of_list.clone(),
+            }));
+        }
+        Ok(())
+    }
+
+    /// The items of a valid value that is an array or a list.
+    fn items_of_json(&self, whole: Range<usize>) -> Option<(Vec<Range<usize>>, Type)> {
+        let parts = self.json_parts(whole.start)?;
+        if self.text[whole.start..].starts_with('[') {
+            return Some((parts, Type::default()));
+        }
+        let [_, items] =
+            parts.as_chunks().0.iter().find(|[key, _]| &self.text[key.clone()] == "\"items\"")?;
+        let frame = [&self.text[whole.start..items.start], "null", &self.text[items.end..whole.end]].concat();
+        let list: Value = serde_json::from_str(&frame).ok().filter(is_list)?;
+        Some((
+            self.json_parts(items.start).filter(|_| self.text[items.start..].starts_with('['))?,
+            type_of(&list),
+        ))
+    }
+
+    /// The elements of the valid array at `at`, or the keys and values of the object in turn.
+    fn json_parts(&self, mut at: usize) -> Option<Vec<Range<usize>>> {
+        let mut parts = Vec::new();
+        while self.text[at..].starts_with(['[', '{', ',', ':']) {
+            let start = self.skip_space(at + 1);
+            let mut values =
+                serde_json::Deserializer::from_str(&self.text[start..]).into_iter::<IgnoredAny>();
+            let Some(Ok(_)) = values.next() else { return parts.is_empty().then_some(parts) };
+            parts.push(start..start + values.byte_offset());
+            at = self.skip_space(start + values.byte_offset());
+        }
+        Some(parts)
+    }
+
+    fn skip_space(&self, at: usize) -> usize {
+        self.text.len() - self.text[at..].trim_start().len()
+    }
+
+    fn yaml_error(&self, at: usize, error: DecodeError) -> DumpError {
+        match error {
+            DecodeError::Syntax { line, reason } => self.error(at, line, reason),
+            other => self.error(at, 1, other),
+        }
+    }
+
+    /// The error is that of the first broken piece.
+    fn parse(&self, pieces: &[Piece]) -> Result<Vec<Object>, DumpError> {
+        let (next, progress) = (AtomicUsize::new(0), Progress::new("reading objects", pieces.len()));
+        let work = || {
+            let mut parsed = Vec::new();
+            loop {
+                let index = next.fetch_add(1, Ordering::Relaxed);
+                let Some(piece) = pieces.get(index) else { return parsed };
+                let objects = self.parse_piece(piece);
+                if objects.is_err() {
+                    next.store(pieces.len(), Ordering::Relaxed);
+                }
+                parsed.push((index, objects));
+                progress.add(1);
+            }
+        };
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let mut parsed: Vec<_> = std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..processors.min(pieces.len())).map(|_| scope.spawn(work)).collect();
+            threads
+                .into_iter()
+                .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
+        });
+        parsed.sort_unstable_by_key(|(index, _)| *index);
+        let all: Result<Vec<_>, _> = parsed.into_iter().map(|(_, objects)| objects).collect();
+        Ok(all?.into_iter().flatten().collect())
+    }
+
+    fn parse_piece(&self, Piece { place, is_json, of_list }: &Piece) -> Result<Vec<Object>, DumpError> {
+        let text = &self.text[place.clone()];
+        let value = if *is_json {
+            json::decode(text.as_bytes()).map_err(|error| self.error(place.start, 1, error))?.0
+        } else {
+            let (value, duplicates) =
+                yaml::decode(text.as_bytes()).map_err(|error| self.yaml_error(place.start, error))?;
+            if let Some((line, why)) =
+                duplicates.first().and_then(|text| text.strip_prefix("line ")?.split_once(": "))
+            {
+                let why = format!("{why}; a line with `---` must be between two objects");
+                return Err(self.error(place.start, line.parse().unwrap_or(1), why));
+            }
+            value
+        };
+        let mut objects = Vec::new();
+        self.collect(value, of_list, &mut objects).map_err(|why| {
+            self.error(place.start, text.lines().take_while(|line| is_blank(line)).count() + 1, why)
+        })?;
+        Ok(objects)
+    }
+
+    fn collect(
+        &self,
+        mut value: Value,
+        of_list: &Type,
+        objects: &mut Vec<Object>,
+    ) -> Result<(), super::object::ObjectError> {
+        match value {
+            Value::Null => Ok(()),
+            Value::Array(items) => {
+                items.into_iter().try_for_each(|item| self.collect(item, of_list, objects))
+            }
+            _ if is_list(&value) => self.collect(value["items"].take(), &type_of(&value), objects),
+            _ => {
+                // The items of a server's list have no type of their own.
+                if value.is_object() && meta::of(&value).kind().is_empty() {
+                    meta::of_mut(&mut value)
+                        .set_type(&of_list.0, of_list.1.strip_suffix("List").unwrap_or_default());
+                }
+                objects.extend(Object::new(value, self.keeps_secrets)?);
+                Ok(())
+            }
+        }
+    }
+}
