@@ -195,7 +195,7 @@ impl Round<'_> {
         let since_ms = self.before.unneeded_since_ms.get(volume).copied().unwrap_or(now_ms);
         self.memory.unneeded_since_ms.insert(volume.to_owned(), since_ms);
         match self.node {
-            Some(node) if node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE) => false,
+            Some(node) if is_out_of_service(node) => false,
             Some(node) if node.is_true("Ready") => true,
             _ if now_ms >= since_ms + UNMOUNT_MS_MAX => false,
             _ => {
@@ -216,7 +216,7 @@ impl Round<'_> {
             {
                 if self.before.refused.contains(&unique) {
                     self.memory.refused.insert(unique);
-                } else if other.status().attached() && !other.is_terminating() {
+                } else if other.status().attached() && !is_leaving(cache, other, &unique) {
                     self.plan.actions.splice(..0, multi_attach_errors(cache, need, other));
                     self.memory.refused.insert(unique);
                 }
@@ -233,6 +233,20 @@ impl Round<'_> {
         self.plan.push(Action::create(Kind::VolumeAttachment, attachment));
         self.memory.requested.insert(unique);
     }
+}
+
+fn is_out_of_service(node: Node<'_>) -> bool {
+    node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE)
+}
+
+/// Whether the attachment is being deleted, or will be by the next plan for its node.
+fn is_leaving(cache: &Cache, attachment: VolumeAttachment<'_>, unique_name: &str) -> bool {
+    let name = attachment.spec().node_name();
+    let lets_go =
+        |node: Node<'_>| is_out_of_service(node) || !node.status().volumes_in_use().contains(unique_name);
+    attachment.is_terminating()
+        || cache.get::<Node>("", name).is_some_and(lets_go)
+            && !needed(cache, name).contains_key(attachment.meta().name())
 }
 
 fn node_of(pod: Pod<'_>) -> Option<Key> {

@@ -263,3 +263,23 @@ fn surplus<'a>(cron: CronJob<'_>, jobs: &[Job<'a>]) -> Vec<Job<'a>> {
     }
     surplus
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn an_active_job_that_is_gone_is_reported_and_forgotten() {
+        let mut cluster = TestCluster::new(0);
+        let pod = json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "c"}]}});
+        let spec = json!({"schedule": "0 3 17 8 *", "jobTemplate": {"spec": {"template": pod}}});
+        cluster.create(Kind::CronJob, json!({"metadata": {"name": "web"}, "spec": spec})).unwrap();
+        cluster.change_status(Kind::CronJob, "web", |cron| {
+            cron["status"]["active"] = json!([{"name": "web-1", "uid": "gone"}]);
+        });
+        cluster.settle();
+        assert!(cluster.get::<CronJob>("web").status().active().is_empty());
+        assert!(cluster.events.contains(&"MissingJob: Active job went missing: web-1".to_owned()));
+    }
+}

@@ -154,14 +154,16 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         },
         (None, _) => create(context, &rollout),
     };
-    if !plan.actions.is_empty() {
+    // The status follows a scaling or a stop at once, because the step after it may be a creation that is refused.
+    let shows_status = scaled || waits && rollback.is_none();
+    if !plan.actions.is_empty() && !shows_status {
         return plan;
     }
     let cleans_up = match scaled {
         true => rollout.is_paused() && rollback.is_none(),
         false => !waits && status::is_complete(&rollout, deployment.status()),
     };
-    if cleans_up {
+    if cleans_up && plan.actions.is_empty() {
         plan.actions = history::clean_up(&rollout);
     }
     status::sync(&mut plan, context.now, &rollout, !scaled);

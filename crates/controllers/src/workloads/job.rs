@@ -272,6 +272,14 @@ impl<'a> JobState<'a> {
             None => events.extend(self.suspend(&mut status, &mut known)),
         }
         JobStatusMut::of(&mut status).conditions().set_json(known.into());
+        if !job.status().start_time().is_set() {
+            // As upstream, a start is written only with another change. A job that is being deleted may have none.
+            let mut unstarted = status.clone();
+            JobStatusMut::of(&mut unstarted).start_time().remove();
+            if job.has_status(&unstarted) {
+                status = unstarted;
+            }
+        }
         events.extend(self.report_end(JobStatus::of(&status)));
         plan.set_status(job, status);
         plan.actions.extend(events.into_iter().chain(released.into_iter().map(release)));
