@@ -20,6 +20,7 @@ use crate::kubelet;
 
 const HASH_LABELS: [&str; 3] =
     ["pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash"];
+const SLICE_MANAGER: &str = "endpointslice.kubernetes.io/managed-by";
 /// Seconds after the start in which a run takes place.
 const RUN_S: RangeInclusive<i64> = -59..=7200;
 const SUFFIX_LENGTH: usize = 5;
@@ -93,12 +94,13 @@ impl Names {
     /// What the alias of an object with a generated name begins with, unless it has one.
     pub(crate) fn unnamed_group(&self, object: &Value) -> Option<String> {
         let meta = meta::of(object);
-        let suffix = meta.name().get(meta.name().len().checked_sub(SUFFIX_LENGTH)?..)?;
-        (!meta.generate_name().is_empty() && is_random(suffix) && !self.aliases.contains_key(meta.name()))
-            .then(|| {
-                let prefix = without_brackets(&self.to_aliases(meta.generate_name()));
-                format!("{prefix}{}#", kubelet::wanted_node(object).unwrap_or_default())
-            })
+        let (prefix, suffix) = meta.name().split_at_checked(meta.name().len().checked_sub(SUFFIX_LENGTH)?)?;
+        // A mirrored slice loses its `generateName` when it is rewritten.
+        let prefix = if meta.label(SLICE_MANAGER).is_some() { prefix } else { meta.generate_name() };
+        (!prefix.is_empty() && is_random(suffix) && !self.aliases.contains_key(meta.name())).then(|| {
+            let prefix = without_brackets(&self.to_aliases(prefix));
+            format!("{prefix}{}#", kubelet::wanted_node(object).unwrap_or_default())
+        })
     }
 
     /// An object that came and went between two rests gets no number: its twins are interchangeable.

@@ -6,13 +6,14 @@ use serde_json::json;
 use super::volume::{
     CLAIM, DRIVER, MANAGER, RESTART, STEPS, UNATTACHED_DRIVER, VOLUME, claim_spec, pod, remove_pod, selecting,
 };
-use super::workloads::name_of;
+use super::workloads::{name_of, set_refusal_of};
 use crate::family::{Family, Scene};
 use crate::step::{Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "attachment", manager: &MANAGER, steps: STEPS, generate };
 
 const KIND: &str = "VolumeAttachment";
+const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// Claim, driver and access mode.
 const VOLUMES: [(&str, &str, &str); 3] = [
     ("once", DRIVER, "ReadWriteOnce"),
@@ -35,13 +36,27 @@ fn generate(scene: &mut Scene) {
     }
     let node = scene.any("Node", |_| true).unwrap_or_default();
     let (claim, ..) = scene.pick(&[VOLUMES[0], VOLUMES[0], VOLUMES[0], VOLUMES[1], VOLUMES[1], VOLUMES[2]]);
-    let name = format!("{claim}-{}", &name_of(&node)[scene.namespace.len() + 1..]);
+    let letter = &name_of(&node)[scene.namespace.len() + 1..];
+    // Upstream would attach the volume to the node after its deletion; ours does not, on purpose.
+    let is_waiting = scene.get("Pod", &format!("once-{letter}")).is_some() && !is_reported(&node, "once");
+    let name = format!("{claim}-{letter}");
     match scene.below(12) {
-        10 if scene.all("Node").len() > 1 && scene.number > RESTART => {
+        10 if scene.all("Node").len() > 1 && scene.number > RESTART && !is_waiting => {
             scene.delete("Node", name_of(&node), "Background")
         }
         10 | 11 => add_other_pod(scene, name_of(&node)),
         0..=5 if scene.get("Pod", &name).is_none() => scene.create("Pod", &name, pod(name_of(&node), claim)),
+        // A volume stays attached while its node's status cannot be written.
+        0 if scene.number > RESTART && scene.number + 4 < STEPS && is_reported(&node, claim) => {
+            set_refusal_of(scene, "Node", name_of(&node), Some("UPDATE.nodes.status"));
+            scene.then();
+            remove_pod(scene, &name);
+            scene.then();
+            set_refusal_of(scene, "Node", name_of(&node), None);
+            // Ours retries after growing pauses, or when the node changes. The value means nothing.
+            let annotations = json!({MANAGED: scene.number.to_string()});
+            scene.patch("Node", name_of(&node), json!({"metadata": {"annotations": annotations}}));
+        }
         0..=2 => remove_pod(scene, &name),
         3 | 4 => scene.delete("Pod", &name, "Background"),
         5 => scene.patch_status("Pod", &name, json!({"phase": "Succeeded"})),
@@ -60,7 +75,11 @@ fn generate(scene: &mut Scene) {
     }
 }
 
-/// A pod whose volumes are not attached: they are of other kinds, or their claims are missing or unbound.
+fn is_reported(node: &Value, claim: &str) -> bool {
+    node["status"]["volumesAttached"].to_string().contains(claim)
+}
+
+/// A pod with nothing to attach: it has no volumes, they are of other kinds, or their claims are missing or unbound.
 fn add_other_pod(scene: &mut Scene, node: &str) {
     let mut other = pod(node, "absent");
     let template = json!({"spec": selecting(claim_spec("missing".into()), "none")});
@@ -68,13 +87,16 @@ fn add_other_pod(scene: &mut Scene, node: &str) {
         {"nfs": {"server": "nfs.invalid", "path": "/"}}]));
     other["spec"]["volumes"] = json!([other["spec"]["volumes"][0], source]);
     other["spec"]["volumes"][1]["name"] = json!("second");
+    if scene.chance(20) {
+        other["spec"]["volumes"] = Value::Null;
+    }
     other["spec"]["nodeName"] = json!(scene.pick(&[node, node, "absent"]));
     scene.create("Pod", &format!("other{}", scene.number), other);
 }
 
 fn set_up(scene: &mut Scene) {
     for letter in ["a", "b"] {
-        let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
+        let annotations = json!({MANAGED: "true"});
         let status = json!({"conditions": [{"type": "Ready", "status": scene.pick(&["True", "False"])}]});
         let node = json!({"metadata": {"annotations": annotations}, "status": status});
         scene.create("Node", &format!("{}-{letter}", scene.namespace), node);

@@ -17,9 +17,11 @@ const DEADLINE_S: i64 = 2 * MIN_READY_S;
 const FATES: &[Fate] = &[Fate::Available, Fate::Available, Fate::Available, Fate::Ready, Fate::Unready];
 
 fn generate(scene: &mut Scene) {
-    // On different nodes, it matters whether old pods are deleted one by one or together; so new ones start one by one.
-    let is_unbound = |pod: &Value| kubelet::is_new(pod) && pod["spec"]["nodeName"].is_null();
-    if let Some(pod) = scene.all("Pod").into_iter().find(is_unbound) {
+    // On different nodes, or while deletions are refused, it matters whether old pods are deleted one by one or
+    // together; so new ones start one by one.
+    let refuses = is_refusing(scene);
+    let starts_alone = |pod: &Value| kubelet::is_new(pod) && (refuses || pod["spec"]["nodeName"].is_null());
+    if let Some(pod) = scene.all("Pod").into_iter().find(starts_alone) {
         let fate = scene.pick(FATES);
         return scene.send(kubelet::set_fate(&pod, fate));
     }
@@ -46,6 +48,8 @@ fn generate(scene: &mut Scene) {
             change_spec(scene, KIND, json!({"replicas": replicas}));
         }
         12..=15 => heal_pod(scene),
+        // The replacement of a pod counts as progress only if the controller has seen that one was missing.
+        16 | 17 if deployment["status"]["conditions"].to_string().contains("ProgressDeadlineExceeded") => {}
         16 => change_fate(scene, &[Fate::Unready, Fate::Unknown, Fate::Exited(1)]),
         17 => disturb_pod(scene),
         18 | 19 => change_spec(scene, KIND, json!({"paused": !is_paused})),

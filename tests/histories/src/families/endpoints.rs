@@ -33,6 +33,7 @@ const RESTART: usize = 9;
 const SLICE: &str = "EndpointSlice";
 const MANUAL: &str = "manual";
 const MODE: &str = "service.kubernetes.io/topology-mode";
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 fn setup() -> Vec<Request> {
@@ -49,13 +50,14 @@ fn setup() -> Vec<Request> {
     let nodes = [
         ("east", json!({"topology.kubernetes.io/zone": "east"})),
         ("west", json!({"topology.kubernetes.io/zone": "west"})),
-        ("master", json!({"node-role.kubernetes.io/control-plane": ""})),
+        ("master", json!({CONTROL_PLANE: ""})),
     ];
     (workloads::MANAGER.setup)().into_iter().chain(nodes.map(node)).collect()
 }
 
 /// Upstream orders ports and subsets by a hash, and endpoints by chance; so it is chance which endpoint a zone gives
-/// away. Which changes it has seen at once decides the trigger time, and whether its writes conflict.
+/// away. Which changes it has seen at once decides the trigger time, whether its writes conflict, and whether it
+/// rewrites a mirrored slice, which then loses its `generateName`.
 fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     if key.contains("FailedTo")
         && ["has been modified", "already exists", "not found", "Precondition"]
@@ -66,7 +68,9 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     }
     if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.get_mut("annotations").and_then(Value::as_object_mut).and_then(|all| all.remove(TRIGGERED));
-        metadata.retain(|_, field| *field != json!({}));
+        let is_mirrored =
+            metadata.get("ownerReferences").is_some_and(|owners| owners[0]["kind"] == "Endpoints");
+        metadata.retain(|name, field| *field != json!({}) && !(is_mirrored && name == "generateName"));
     }
     value.sort_all_objects();
     if key.starts_with("EndpointSlice/<zoned") && value.is_object() {
@@ -98,7 +102,7 @@ fn generate(scene: &mut Scene) {
             json!({"metadata": {"annotations": {MODE: "Auto"}}, "spec": spec}),
         );
     }
-    match scene.below(28) {
+    match scene.below(30) {
         _ if scene.get("Service", NAME).is_none() => create_service(scene),
         0..=6 => {
             let node = scene.pick(&["east", "east", "east", "west", "west", "west", "west", "master"]);
@@ -116,6 +120,8 @@ fn generate(scene: &mut Scene) {
             scene.then();
             scene.send([Request::new(Verb::Delete, "Pod", &name, json!({"gracePeriodSeconds": 0}))]);
         }
+        27 => visit_node(scene),
+        28 => refuse_creation(scene),
         _ => refuse_update(scene),
     }
 }
@@ -145,6 +151,19 @@ fn add_pod(scene: &mut Scene, node: &str) -> String {
     name
 }
 
+/// A node comes with a pod, gets ready, and goes. As one of the control plane it changes no history's hints.
+fn visit_node(scene: &mut Scene) {
+    let node = format!("{}-n{}", scene.namespace, scene.number);
+    scene.create("Node", &node, json!({"metadata": {"labels": {CONTROL_PLANE: ""}}}));
+    scene.then();
+    let pod = add_pod(scene, &node);
+    scene.then();
+    scene.send([Request::new(Verb::Delete, "Pod", &pod, json!({"gracePeriodSeconds": 0}))]);
+    scene.then();
+    scene.patch_status("Node", &node, json!({"conditions": [{"type": "Ready", "status": "True"}]}));
+    scene.delete("Node", &node, "Background");
+}
+
 fn change_pod(scene: &mut Scene) {
     let Some(pod) = scene.any("Pod", is_active) else { return };
     let is_ready = pod["status"]["conditions"][0]["status"] == "True";
@@ -166,7 +185,13 @@ fn change_pod(scene: &mut Scene) {
 
 fn change_service(scene: &mut Scene) {
     let two_ports = json!([{"name": "a", "port": 80, "appProtocol": "http"}, {"name": "b", "port": 53, "protocol": "UDP"}]);
-    let patch = match scene.below(11) {
+    let is_external =
+        scene.get("Service", NAME).is_some_and(|service| service["spec"]["type"] == "ExternalName");
+    let patch = match scene.below(12) {
+        _ if is_external => return scene.delete("Service", NAME, "Background"),
+        11 => {
+            json!({"spec": {"type": "ExternalName", "externalName": "web.invalid", "trafficDistribution": null}})
+        }
         0 => return scene.delete("Service", NAME, "Background"),
         1 => {
             let mode = scene.pick(&["Auto", "auto", "Disabled"]);
@@ -222,6 +247,7 @@ fn subsets(scene: &mut Scene) -> Value {
     scene.one_of(json!([
         null,
         [{"addresses": [plain], "ports": ports}],
+        [{"addresses": [named], "ports": ports}],
         [{"addresses": [plain, six], "notReadyAddresses": [named], "ports": ports}],
         [{"notReadyAddresses": [plain], "ports": ports}, {"addresses": [named, plain], "ports": ports}],
     ]))
@@ -251,4 +277,15 @@ fn refuse_update(scene: &mut Scene) {
     scene.undetermined(EVERYTHING);
     scene.then();
     label(scene, format!("b{}", scene.number));
+}
+
+/// Of the slices of a new Service.
+fn refuse_creation(scene: &mut Scene) {
+    workloads::set_refusal(scene, Some("CREATE.endpointslices"));
+    scene.then();
+    scene.create("Service", "refused", json!({"spec": {"selector": {"app": "none"}, "clusterIP": "None"}}));
+    scene.then();
+    scene.delete("Service", "refused", "Background");
+    scene.then();
+    workloads::set_refusal(scene, None);
 }

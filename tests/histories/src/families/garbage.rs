@@ -41,18 +41,25 @@ fn generate(scene: &mut Scene) {
         return scene.any(kind, is_terminating).into_iter().for_each(|held| release(scene, kind, &held));
     }
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|letter| format!("{letter}{}", scene.number));
+    // Only an object without dependents may not block its owner: upstream deletes it with a policy that timing decides.
+    let (shape, blocks) = (scene.below(9), scene.chance(60));
+    // An owner that does not wait for a dependent races with it, and one that a finalizer keeps would show who has won.
+    let unheld: &[&String] = match shape {
+        2 if !blocks => &[&a, &b],
+        3 => &[&a, &b],
+        _ => &[],
+    };
     for name in [&a, &b, &c, &d] {
+        let hold = (!unheld.contains(&name)).then_some([HOLD]);
         let finalizers =
-            scene.one_of(json!([null, null, null, [HOLD], [HOLD], ["orphan"], ["foregroundDeletion"]]));
+            scene.one_of(json!([null, null, null, hold, hold, ["orphan"], ["foregroundDeletion"]]));
         scene.create(kind, name, json!({"metadata": {"finalizers": finalizers}}));
     }
     let role = format!("{}-{a}", scene.namespace);
     scene.create("ClusterRole", &role, json!({}));
     scene.then();
-    // Only an object without dependents may not block its owner: upstream deletes it with a policy that timing decides.
-    let blocks = scene.chance(60);
     let mut deleted = [&a, &b];
-    match scene.below(9) {
+    match shape {
         0 | 1 => own(scene, kind, &[(&b, &[&a]), (&c, &[&b])], true),
         2 => own(scene, kind, &[(&c, &[&a, &b]), (&d, &[&a])], blocks),
         3 => own(scene, kind, &[(&b, &[&a]), (&c, &[&b]), (&a, &[&c])], true),
@@ -66,10 +73,13 @@ fn generate(scene: &mut Scene) {
             set_owners(scene, "ClusterRole", &role, json!([reference(kind, &a, false)]));
         }
     }
+    let mut policies = vec!["Background", "Foreground", "Foreground", "Orphan"];
     for name in deleted {
         scene.then();
-        let policy = scene.pick(&["Background", "Foreground", "Foreground", "Orphan"]);
+        let policy = scene.pick(&policies);
         scene.delete(kind, name, policy);
+        // Between two foreground deletions an object stops to block its owner, and races with it.
+        policies.retain(|other| (shape, policy, *other) != (4, "Foreground", "Foreground"));
     }
     scene.then();
     scene.delete("ClusterRole", &role, "Background");

@@ -49,6 +49,8 @@ fn generate(scene: &mut Scene) {
             };
             scene.send(kubelet::set_fate(&pod, Fate::Exited(0)));
         }
+        // Upstream cannot end a Job that fails while it is suspended.
+        21..=23 if scene.all("Pod").iter().any(kubelet::is_stopping) => {}
         21..=23 => change_spec(scene, KIND, json!({"suspend": spec["suspend"] != true})),
         // Pods that restart in place are in no fixed order.
         24..=26 if !restarts_in_place => resize(scene, spec),
@@ -67,7 +69,8 @@ fn generate(scene: &mut Scene) {
 fn create(scene: &mut Scene) {
     let completions = 1 + scene.below(4);
     let mut spec = json!({
-        "parallelism": 1 + scene.below(3), "backoffLimit": scene.pick(&[0, 1, 2, 6]), "suspend": scene.chance(10),
+        "parallelism": 1 + scene.below(3), "backoffLimit": scene.pick(&[0, 1, 2, 6]), 
+        "suspend": scene.all("Pod").is_empty() && scene.chance(10),
         "completions": scene.one_of(json!([completions, completions, completions, null])),
         "activeDeadlineSeconds": scene.one_of(json!([null, 90000])),
         "podReplacementPolicy": scene.one_of(json!([null, "Failed"])), "template": template()});

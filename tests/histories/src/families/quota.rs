@@ -65,6 +65,9 @@ fn generate(scene: &mut Scene) {
                 json!({"spec": {"type": "ClusterIP", "ports": [{"port": 80}]}}),
             );
         }
+        12 if scene.get(KIND, "scoped").is_some() && scene.chance(30) => {
+            scene.delete(KIND, "scoped", "Background")
+        }
         12 if !scene.all(KIND).is_empty() => {
             let secrets = scene.one_of(json!([null, "1", "5"]));
             scene.patch(KIND, "all", json!({"spec": {"hard": {"secrets": secrets}}}));

@@ -38,6 +38,8 @@ fn generate(scene: &mut Scene) {
         return then_poke(scene);
     }
     match scene.below(36) {
+        // Ours makes no new revision then, on purpose.
+        0..=5 if is_terminating(&set) => {}
         0..=5 => change_image(scene, KIND),
         6..=10 => {
             let replicas = scene.below(5);

@@ -60,12 +60,16 @@ fn setup() -> Vec<Request> {
     CLASSES.map(class).into_iter().chain([driver]).chain(workloads::refusal_policy()).collect()
 }
 
-/// Upstream lists attached volumes in the order of a hash map, and reports conflicts as failures.
+/// Upstream lists attached volumes in the order of a hash map, and reports conflicts as failures. Two controllers race
+/// to add their finalizers. A claim sees that a volume is being deleted only if its period falls into that moment.
 fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
-    if let Some(attached) = value.pointer_mut("/status/volumesAttached").and_then(Value::as_array_mut) {
-        attached.sort_by_key(|volume| volume["name"].to_string());
+    for list in ["/status/volumesAttached", "/metadata/finalizers"] {
+        if let Some(items) = value.pointer_mut(list).and_then(Value::as_array_mut) {
+            items.sort_by_key(|item| item.get("name").unwrap_or(item).to_string());
+        }
     }
-    (!key.contains("has been modified")).then_some((key, value))
+    let is_chance = key.contains("has been modified") || key.contains("is marked for deletion");
+    (!is_chance).then_some((key, value))
 }
 
 pub(super) fn claim_spec(class: Value) -> Value {
@@ -83,7 +87,7 @@ pub(super) fn remove_pod(scene: &mut Scene, name: &str) {
 
 fn generate(scene: &mut Scene) {
     let claim = scene.get(CLAIM, NAME);
-    match (scene.below(23), claim) {
+    match (scene.below(27), claim) {
         // All histories share the default class, so it comes in a step of its own after the last of any other.
         _ if scene.number == STEPS - 2 => {
             scene.create(CLAIM, "classless", json!({"spec": selecting(claim_spec(Value::Null), "none")}))
@@ -110,6 +114,7 @@ fn generate(scene: &mut Scene) {
             scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"finalizers": null}}));
         }
         (22, None) if scene.number + 6 < STEPS => refuse_writes(scene),
+        (23..=26, _) if scene.number + 10 < STEPS => bind_by_name(scene),
         _ => {}
     }
 }
@@ -172,6 +177,55 @@ fn refuse_writes(scene: &mut Scene) {
     scene.patch(CLAIM, NAME, json!({"metadata": {"labels": {"poked": "yes"}}}));
 }
 
+/// A claim names a volume that may not fit. Writes to either may be refused for a while, and either may go first.
+fn bind_by_name(scene: &mut Scene) {
+    let name = format!("{}-named{}", scene.namespace, scene.number);
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "manual",
+        "csi": {"driver": DRIVER, "volumeHandle": name}});
+    scene.create(VOLUME, &name, json!({"spec": spec}));
+    let (kind, refusing, write) = scene.pick(&[
+        (VOLUME, name.clone(), "UPDATE.persistentvolumes"),
+        (VOLUME, name.clone(), "UPDATE.persistentvolumes.status"),
+        ("Namespace", scene.namespace.clone(), "UPDATE.persistentvolumeclaims.status"),
+    ]);
+    let mut spec = claim_spec("manual".into());
+    spec["volumeName"] = json!(name);
+    if scene.chance(30) {
+        let (field, value) = scene.pick(&[
+            ("storageClassName", json!("local")),
+            ("volumeAttributesClassName", json!("silver")),
+            ("volumeMode", json!("Block")),
+            ("accessModes", json!(["ReadWriteMany"])),
+        ]);
+        spec[field] = value;
+    }
+    let refused_step = scene.below(3);
+    let is_volume_first = scene.chance(50);
+    for step in 0..3 {
+        scene.then();
+        if step == refused_step {
+            workloads::set_refusal_of(scene, kind, &refusing, Some(write));
+            scene.then();
+        }
+        match (step, is_volume_first) {
+            (0, _) => scene.create(CLAIM, "named", json!({"spec": spec})),
+            (1, false) | (2, true) => scene.delete(CLAIM, "named", "Background"),
+            _ => scene.delete(VOLUME, &name, "Background"),
+        }
+        if (step, is_volume_first) == (1, true) {
+            scene.then();
+            scene.patch(VOLUME, &name, json!({"metadata": {"finalizers": null}}));
+        }
+        if step == refused_step {
+            scene.then();
+            workloads::set_refusal_of(scene, kind, &refusing, None);
+            scene.undetermined(EVERYTHING);
+            scene.then();
+            scene.patch(CLAIM, "named", json!({"metadata": {"labels": {"poked": "yes"}}}));
+        }
+    }
+}
+
 /// Volumes differ in size, and at most one is reserved, so that upstream has no choice.
 fn create_volume(scene: &mut Scene, claim: Option<&Value>) {
     let name = format!("{}-v{}", scene.namespace, scene.number);
@@ -219,6 +273,9 @@ fn create_volume(scene: &mut Scene, claim: Option<&Value>) {
         metadata["annotations"]["volume.alpha.kubernetes.io/pre-resize-capacity"] =
             json!(scene.pick(&["1Gi", "1Gi", "odd"]));
     }
+    if spec["claimRef"].is_object() && scene.chance(40) {
+        metadata["annotations"]["pv.kubernetes.io/bound-by-controller"] = json!("yes");
+    }
     let attributes = claim.map(|claim| claim["spec"]["volumeAttributesClassName"].clone());
     spec["volumeAttributesClassName"] = json!(attributes.filter(|_| scene.chance(70)));
     scene.create(VOLUME, &name, json!({"metadata": metadata, "spec": spec}));
@@ -256,11 +313,14 @@ fn change_volume(scene: &mut Scene) {
 }
 
 fn toggle_pod(scene: &mut Scene) {
-    if scene.get("Pod", "user").is_some() {
-        return remove_pod(scene, "user");
+    match scene.get("Pod", "user") {
+        Some(_) if scene.chance(25) => scene.patch_status("Pod", "user", json!({"phase": "Succeeded"})),
+        Some(_) => remove_pod(scene, "user"),
+        None => {
+            let node = scene.pick(&["", "node"]);
+            scene.create("Pod", "user", pod(node, NAME));
+        }
     }
-    let node = scene.pick(&["", "node"]);
-    scene.create("Pod", "user", pod(node, NAME));
 }
 
 /// The name of the pod's claim may be taken.

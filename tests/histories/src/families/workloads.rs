@@ -11,7 +11,8 @@ use crate::step::{Action, EVERYTHING, Request, Verb};
 /// Of the workload, and the label `app` of its pods.
 pub(super) const NAME: &str = "web";
 pub(super) const HOLD: &str = "example.com/hold";
-/// The label of a namespace that says which writes of controllers are refused in it, such as `CREATE.pods`.
+/// The label of a namespace, or of a cluster-wide object, that says which writes of controllers to it are refused, such
+/// as `CREATE.pods` or `UPDATE.nodes.status`.
 const REFUSES: &str = "refuses";
 const OWNERS: [&str; 8] = [
     "ReplicaSet",
@@ -70,27 +71,36 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     }
     // A StatefulSet reports updates of a pod also when its cache of claims is behind.
     let is_update = key.contains(": Update Pod ");
+    // A CronJob misses a Job that it has deleted itself if its cache is behind.
+    let is_missing = key.contains(" MissingJob: ");
     // Any of several budgets may be chosen.
     let key = key.split(" Chose ").next()?.to_owned();
-    (!is_update).then_some((key, value))
+    (!is_update && !is_missing).then_some((key, value))
 }
 
 pub(super) fn refusal_policy() -> Vec<Request> {
-    let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*"], "scope": "Namespaced"});
-    let allowed = format!(
-        "!request.userInfo.username.matches('-(controller|binder)$') || \
-         namespaceObject.metadata.labels.{REFUSES} != request.operation + '.' + request.resource.resource"
-    );
-    let policy = json!({"spec": {
-        "matchConstraints": {
-            "namespaceSelector": {"matchExpressions": [{"key": REFUSES, "operator": "Exists"}]},
-            "resourceRules": [rule]},
-        "validations": [{"expression": allowed, "message": "refused", "reason": "Forbidden"}]}});
-    let binding = json!({"spec": {"policyName": REFUSES, "validationActions": ["Deny"]}});
-    vec![
-        Request::with_object(Verb::Create, "ValidatingAdmissionPolicy", REFUSES, policy),
-        Request::with_object(Verb::Create, "ValidatingAdmissionPolicyBinding", REFUSES, binding),
-    ]
+    let scopes =
+        [("Namespaced", "namespaceSelector", "namespaceObject"), ("Cluster", "objectSelector", "oldObject")];
+    let policy = |(scope, selector, labelled): (&str, &str, &str)| {
+        let name = if scope == "Cluster" { format!("{REFUSES}-cluster-wide") } else { REFUSES.to_owned() };
+        let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*", "*/status"], "scope": scope});
+        let allowed = format!(
+            "!request.userInfo.username.matches('-(controller|binder)$') || \
+             {labelled}.metadata.labels.{REFUSES} != request.operation + '.' + request.resource.resource + \
+             (has(request.subResource) && request.subResource != '' ? '.status' : '')"
+        );
+        let policy = json!({"spec": {
+            "matchConstraints": {
+                selector: {"matchExpressions": [{"key": REFUSES, "operator": "Exists"}]},
+                "resourceRules": [rule]},
+            "validations": [{"expression": allowed, "message": "refused", "reason": "Forbidden"}]}});
+        let binding = json!({"spec": {"policyName": name, "validationActions": ["Deny"]}});
+        [
+            Request::with_object(Verb::Create, "ValidatingAdmissionPolicy", &name, policy),
+            Request::with_object(Verb::Create, "ValidatingAdmissionPolicyBinding", &name, binding),
+        ]
+    };
+    scopes.into_iter().flat_map(policy).collect()
 }
 
 pub(super) fn name_of(object: &Value) -> &str {
@@ -224,7 +234,11 @@ pub(super) fn is_refusing(scene: &Scene) -> bool {
 }
 
 pub(super) fn set_refusal(scene: &mut Scene, write: Option<&str>) {
-    scene.patch("Namespace", &scene.namespace.clone(), json!({"metadata": {"labels": {REFUSES: write}}}));
+    set_refusal_of(scene, "Namespace", &scene.namespace.clone(), write);
+}
+
+pub(super) fn set_refusal_of(scene: &mut Scene, kind: &str, name: &str, write: Option<&str>) {
+    scene.patch(kind, name, json!({"metadata": {"labels": {REFUSES: write}}}));
 }
 
 /// Begins to refuse one of `writes`, or ends the refusal.
