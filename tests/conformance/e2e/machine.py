@@ -96,6 +96,8 @@ def prepare(work: pathlib.Path) -> None:
         del os.environ[name]
     # Some of Kubernetes' programs count their statements, and warn if they have no folder for the counts.
     os.environ |= {"HOME": str(work), "GOCOVERDIR": str(work)}
+    # `kubectl explain` looks a short name up before it refreshes its cache, so it would miss one that a test has added.
+    os.environ["KUBECACHEDIR"] = os.devnull
     covers = {f"/proc/sys/{name}": f"{value}\n" for name, value in KUBELET_SETTINGS.items()}
     covers["/etc/resolv.conf"] = "nameserver 127.0.0.1\n"
     for path, text in covers.items():
