@@ -14,7 +14,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::map::Entry;
 
-pub use typed::{TypeError, prune, prune_changed};
+pub use typed::{TypeError, prune, prune_changed, prune_sent};
 pub(crate) use typed::{absent, is_omitted, is_zero, zero};
 
 use crate::{Object, Value};

@@ -50,11 +50,18 @@ pub fn prune_changed(
     value: &mut Value,
     known: &Value,
 ) -> Result<Vec<String>, TypeError> {
-    let type_ = schema.type_(type_name).ok_or_else(|| TypeError::NoSuchType(type_name.to_owned()))?;
-    // Schedulers of earlier releases write the times of their Decisions without a fraction.
-    let mut walk = Walk { needs_six_digits: !type_name.starts_with("binnacle."), ..Walk::new(schema) };
-    walk.object(type_, value, Some(known))?;
-    Ok(walk.unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
+    Walk::new(schema).document(type_name, value, known)
+}
+
+/// Like [`prune_changed`], for an object that has not been stored yet: a list that Go always writes stays empty, so
+/// that it can get an owner. Only storing makes it null.
+pub fn prune_sent(
+    schema: &Schema,
+    type_name: &str,
+    value: &mut Value,
+    known: &Value,
+) -> Result<Vec<String>, TypeError> {
+    Walk { keeps_empty_lists: true, ..Walk::new(schema) }.document(type_name, value, known)
 }
 
 struct Walk<'a> {
@@ -65,11 +72,25 @@ struct Walk<'a> {
     zeros: usize,
     /// In the fraction of a MicroTime
     needs_six_digits: bool,
+    /// Of the fields that Go always writes
+    keeps_empty_lists: bool,
 }
 
 impl<'a> Walk<'a> {
     fn new(schema: &'a Schema) -> Walk<'a> {
-        Walk { schema, unknown: Vec::new(), zeros: 0, needs_six_digits: true }
+        Walk { schema, unknown: Vec::new(), zeros: 0, needs_six_digits: true, keeps_empty_lists: false }
+    }
+
+    fn document(
+        mut self,
+        type_name: &str,
+        value: &mut Value,
+        known: &Value,
+    ) -> Result<Vec<String>, TypeError> {
+        // Schedulers of earlier releases write the times of their Decisions without a fraction.
+        self.needs_six_digits = !type_name.starts_with("binnacle.");
+        self.reference(type_name, value, Some(known))?;
+        Ok(self.unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
     }
 
     fn object(&mut self, type_: &Type, value: &mut Value, known: Option<&Value>) -> Result<(), TypeError> {
@@ -126,7 +147,8 @@ impl<'a> Walk<'a> {
         prefix(&mut self.unknown, from, |inner| member(name, inner));
         // An empty list comes back as null.
         let list = matches!(field.kind, Kind::Array(_) | Kind::Map(_) | Kind::Bytes);
-        let stays = field.pointer || field.keep_empty && !list || !is_empty(field, value);
+        let is_written = field.keep_empty && (!list || self.keeps_empty_lists && value.is_array());
+        let stays = field.pointer || is_written || !is_empty(field, value);
         Ok(stays || list && REFUSED_IF_EMPTY.contains(&(type_.name, field.name)))
     }
 

@@ -79,15 +79,16 @@ impl Expected {
     /// Removes unknown fields and sets defaults. Returns the errors of strict decoding.
     fn prune(&self, value: &mut Value) -> Result<Vec<String>, ReadError> {
         match &self.form {
-            Form::Resource(resource) => resource.read(value),
-            Form::Type(_, name) => Ok(json::prune(self.schema(), name, value)?),
+            Form::Resource(resource) if resource.custom.is_some() => resource.read(value),
+            _ => Ok(json::prune_sent(self.schema(), self.type_name(), value, &Value::Null)?),
         }
     }
 
     /// Like `prune`, for a patched copy of `known`.
     fn prune_changed(&self, value: &mut Value, known: &Value) -> Result<Vec<String>, ReadError> {
         match &self.form {
-            Form::Resource(resource) => resource.read_changed(value, known),
+            Form::Resource(resource) if resource.custom.is_some() => resource.read_changed(value, known),
+            Form::Resource(_) => Ok(json::prune_sent(self.schema(), self.type_name(), value, known)?),
             Form::Type(..) => self.prune(value),
         }
     }

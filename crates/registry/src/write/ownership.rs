@@ -31,13 +31,18 @@ impl Write<'_> {
             self.convert_there_and_back(new);
             apply::record_update(self.ownership(&self.resource.api_version()), old, new);
         }
+        self.forget_empty_lists(new);
     }
 
     /// Records in `new` which fields this write changes. Both objects are in the client's version.
     pub async fn record_update(&self, webhooks: &Webhooks, old: &Value, new: &mut Value) {
-        if self.applies {
-            return;
+        if !self.applies {
+            self.record_across_versions(webhooks, old, new).await;
         }
+        self.forget_empty_lists(new);
+    }
+
+    async fn record_across_versions(&self, webhooks: &Webhooks, old: &Value, new: &mut Value) {
         self.convert_there_and_back(new);
         // A Scale contains only the owner of the replicas; without one it has no managed fields.
         let tracked = self.subresource != "scale"
@@ -62,11 +67,29 @@ impl Write<'_> {
         }
     }
 
+    /// An empty list that the client has sent can have an owner, but a built-in kind stores it as null.
+    fn forget_empty_lists(&self, new: &mut Value) {
+        if self.resource.custom.is_none() && has_empty_list(new) {
+            let fields = managed_fields::take(new);
+            // Cannot fail, because the object has been read before.
+            _ = self.resource.read(new);
+            managed_fields::put_back(new, fields);
+        }
+    }
+
     fn convert_there_and_back(&self, new: &mut Value) {
         if self.resource.options().is_owned_as_converted {
             let fields = managed_fields::take(new);
             *new = from_storage(self.resource, to_storage(self.resource, new.take()));
             managed_fields::put_back(new, fields);
         }
+    }
+}
+
+fn has_empty_list(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.is_empty() || items.iter().any(has_empty_list),
+        Value::Object(members) => members.values().any(has_empty_list),
+        _ => false,
     }
 }

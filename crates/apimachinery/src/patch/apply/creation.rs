@@ -118,7 +118,7 @@ fn node<'s>(
     };
     let has_owner = given.is_none_or(|field| match is_leaf {
         true => *value != json::absent(view.schema, field),
-        false => out.len() > begin,
+        false => out.len() > begin || value.as_array().is_some_and(Vec::is_empty),
     });
     out.push('}');
     has_owner
