@@ -351,8 +351,13 @@ mod tests {
             left_bytes: 20 << 20,
             loads: vec![measured(operations, 2)],
         };
-        let system =
-            System { name: "up", program: PathBuf::new(), arguments: &[], version: "binnacle 1".to_owned() };
+        let system = System {
+            name: "up",
+            program: PathBuf::new(),
+            arguments: &[],
+            version: "binnacle 1".to_owned(),
+            has_backup: false,
+        };
         let subject = Subject {
             name: "up",
             parts: Parts::Together(system),

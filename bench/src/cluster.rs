@@ -35,6 +35,8 @@ pub(crate) struct System {
     pub(crate) arguments: &'static [&'static str],
     /// First line of `--version`.
     pub(crate) version: String,
+    /// Whether the members write a continuous backup, to a folder beside their data.
+    pub(crate) has_backup: bool,
 }
 
 impl System {
@@ -64,7 +66,7 @@ impl System {
         let Some(version) = text.lines().next().map(str::to_owned) else {
             bail!("{name}: {} {} --version says nothing", program.display(), arguments.join(" "));
         };
-        Ok(System { name, program: program.to_owned(), arguments, version })
+        Ok(System { has_backup: false, name, program: program.to_owned(), arguments, version })
     }
 }
 
@@ -135,6 +137,8 @@ impl Cluster {
                 "--initial-cluster-state=new".to_owned(),
                 "--initial-cluster-token=bench".to_owned(),
             ];
+            let backup = system.has_backup.then(|| format!("--backup-to={}", home.join("backup").display()));
+            let flags = flags.into_iter().chain(backup);
             let launch = Launch {
                 program: system.program.clone(),
                 arguments: system.arguments.iter().map(|word| (*word).to_owned()).chain(flags).collect(),

@@ -85,6 +85,10 @@ pub(crate) struct Options {
     #[arg(long, requires = "etcd", value_name = "RATIO")]
     min_ratio: Option<f64>,
 
+    /// Compare ours with a continuous backup to ours without one
+    #[arg(long, conflicts_with = "etcd")]
+    backup: bool,
+
     /// Requests after which a point ends early
     #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     requests: u64,
@@ -96,7 +100,11 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     check(&options)?;
-    let (systems, data, machine) = options.stores.find()?;
+    let (mut systems, data, machine) = options.stores.find()?;
+    if options.backup {
+        let ours = System::find("backup", &systems[0].program, systems[0].arguments)?;
+        systems.insert(0, System { has_backup: true, ..ours });
+    }
     let points = measure_all(&options, &systems, &data).await;
     let names: Vec<&str> = systems.iter().map(|system| system.name).collect();
     show(&options, &systems, &machine, &names, &points);
@@ -252,7 +260,7 @@ fn show(options: &Options, systems: &[System], machine: &Machine, names: &[&str]
     for line in points.iter().flat_map(|point| point.unanswered(names)) {
         println!("\n{line}");
     }
-    if let Some(line) = report::against_target(points) {
+    if let Some(line) = report::against_target(points).filter(|_| !options.backup) {
         println!("\n{line}");
     }
 }

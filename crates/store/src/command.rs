@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use crate::{Config, Flags, VERSION, flags, start};
+use crate::{Config, Flags, VERSION, flags, past, start_with_backup};
 
 /// Exit codes of etcd: 2 for invalid flags, 1 for every other error.
 const EXIT_FLAGS: u8 = 2;
@@ -140,6 +140,10 @@ fn start_and_run(arguments: Vec<OsString>, install_logging: Box<dyn FnOnce(LogOp
         Ok(config) => config,
         Err(error) => return fail(EXIT_FAILED, &error),
     };
+    let backup = match past::backup_settings(&flags) {
+        Ok(backup) => backup,
+        Err(error) => return fail(EXIT_FAILED, &error),
+    };
     let _exporter = match export_traces(&flags) {
         Ok(exporter) => exporter,
         Err(error) => return fail(EXIT_FAILED, &error),
@@ -152,13 +156,13 @@ fn start_and_run(arguments: Vec<OsString>, install_logging: Box<dyn FnOnce(LogOp
         Ok(runtime) => runtime,
         Err(error) => return fail(EXIT_FAILED, &error),
     };
-    let code = runtime.block_on(run(config));
+    let code = runtime.block_on(run(config, backup));
     // Running password hashes must not delay the exit.
     runtime.shutdown_background();
     code
 }
 
-async fn run(config: Config) -> ExitCode {
+async fn run(config: Config, backup: Option<backup::Settings>) -> ExitCode {
     let signals =
         signal(SignalKind::terminate()).and_then(|term| Ok((term, signal(SignalKind::interrupt())?)));
     let (mut term, mut interrupt) = match signals {
@@ -167,7 +171,7 @@ async fn run(config: Config) -> ExitCode {
     };
     let shutdown = CancellationToken::new();
     let started = tokio::select! {
-        started = start(config, shutdown.clone()) => started,
+        started = start_with_backup(config, backup, shutdown.clone()) => started,
         () = next(&mut term, &mut interrupt) => return ExitCode::SUCCESS,
     };
     let store = match started {

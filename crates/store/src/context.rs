@@ -30,6 +30,7 @@ use crate::{
     jwt::Claims,
     metrics::Metrics,
     passwords::Passwords,
+    past::Past,
     planted::{self, Bug},
     status::Refusal,
     tokens::Tokens,
@@ -94,6 +95,7 @@ pub(crate) struct Context {
     pub hub: Hub,
     pub tokens: Tokens,
     pub passwords: Passwords,
+    pub past: Past,
     pub write_queue: FairQueue,
     /// Limits the number of snapshots that are streamed at a time.
     pub exports: Arc<Semaphore>,
@@ -106,7 +108,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(handle: Handle, config: Config, shutdown: CancellationToken) -> Context {
+    pub(crate) fn new(handle: Handle, past: Past, config: Config, shutdown: CancellationToken) -> Context {
         let gate = Gate::new(handle);
         let limit_bytes = match config.memory_budget_bytes {
             0 => budget::default_limit_bytes(),
@@ -127,6 +129,7 @@ impl Context {
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             tasks: Tasks::new("store"),
             gate,
+            past,
             config,
             shutdown,
         }

@@ -98,6 +98,7 @@ fn instead(name: &str) -> &'static str {
 fn needs(name: &str) -> Option<&'static str> {
     match name {
         "discovery-srv" | "discovery-srv-name" => Some("discovery-srv"),
+        "backup-key-file" | "backup-retention" => Some("backup-to"),
         _ => name.starts_with("discovery-").then_some("discovery-endpoints"),
     }
 }

@@ -19,6 +19,7 @@ use crate::{
     connection::Scope,
     context::{Context, Internals},
     etcd_dir::{self, EtcdDirError},
+    past::Past,
     serve::{self, ListenError, Listener},
     services::Services,
     tls::{self, TlsError},
@@ -70,11 +71,24 @@ pub struct Store {
 
 /// Starts a member, which runs until `shutdown`. It answers requests once a leader is known: see [`Store::ready`].
 pub fn start(config: Config, shutdown: CancellationToken) -> BoxFuture<'static, Result<Store, StartError>> {
-    // Boxed, so that it is compiled once, with this crate.
-    Box::pin(start_unboxed(config, shutdown))
+    start_with_backup(config, None, shutdown)
 }
 
-async fn start_unboxed(mut config: Config, shutdown: CancellationToken) -> Result<Store, StartError> {
+/// Like `start`, with a continuous backup.
+pub fn start_with_backup(
+    config: Config,
+    backup: Option<backup::Settings>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<Store, StartError>> {
+    // Boxed, so that it is compiled once, with this crate.
+    Box::pin(start_unboxed(config, backup, shutdown))
+}
+
+async fn start_unboxed(
+    mut config: Config,
+    backup: Option<backup::Settings>,
+    shutdown: CancellationToken,
+) -> Result<Store, StartError> {
     config.check()?;
     sign_own(&mut config)?;
     let client_tls =
@@ -122,7 +136,14 @@ async fn start_unboxed(mut config: Config, shutdown: CancellationToken) -> Resul
     // The replica gets a token of its own, because it must outlive the running requests after `shutdown`.
     let handle = replica::start(replica, CancellationToken::new()).await?;
 
-    let context = Arc::new(Context::new(handle.clone(), config, shutdown.clone()));
+    let past = match Past::start(handle.clone(), backup) {
+        Ok(past) => past,
+        Err(error) => {
+            handle.stop().await;
+            return Err(error.into());
+        }
+    };
+    let context = Arc::new(Context::new(handle.clone(), past, config, shutdown.clone()));
     let internals = Internals { context: context.clone(), handle };
     let services = Services::new(context.clone());
     let background = background(&internals);
@@ -200,6 +221,11 @@ fn background(internals: &Internals) -> Tasks {
     tasks.spawn("automatic compaction", compaction::run(internals.clone()));
     let Internals { context, handle } = internals.clone();
     tasks.spawn("token expiry", async move { context.tokens.track_ages(&handle, &context.shutdown).await });
+    // A simulation has no wall clock.
+    if internals.context.config.surroundings.has_sockets() {
+        let past = internals.context.past.clone();
+        tasks.spawn("times of revisions", async move { past.history().keep_time().await });
+    }
     tasks
 }
 
@@ -238,6 +264,11 @@ impl Store {
     /// Access to the replica, for features that etcd's API lacks.
     pub fn handle(&self) -> Handle {
         self.internals.handle.clone()
+    }
+
+    /// The history of keys, and the state of the continuous backup.
+    pub fn past(&self) -> Past {
+        self.internals.context.past.clone()
     }
 
     /// The services, for calls in this process.
@@ -284,6 +315,7 @@ impl Store {
         if tokio::time::timeout(DRAIN_TIME_MAX, self.serving.wait()).await.is_err() {
             tracing::warn!("the member stopped before all running requests ended");
         }
+        self.internals.context.past.finish_backup().await;
         self.background.abort();
         match fatal {
             None => self.internals.handle.transfer_leadership_and_stop().await,

@@ -32,8 +32,27 @@ pub(crate) fn render(internals: &Internals) -> String {
     state(&mut page, internals);
     network(&mut page, internals);
     grpc(&mut page, internals);
+    backup(&mut page, internals);
     process::write(&mut page);
     page.encode()
+}
+
+fn backup(page: &mut Page, internals: &Internals) {
+    let Some(status) = internals.context.past.backup_status() else { return };
+    let age_s = status.age().as_secs_f64();
+    page.gauge("binnacle_backup_age_seconds", "Writes that are older than this can be restored.", age_s);
+    page.gauge("binnacle_backup_revision", "Newest revision that can be restored.", status.revision);
+    page.gauge(
+        "binnacle_backup_is_writer",
+        "Whether this member writes the backup.",
+        u8::from(status.is_writer),
+    );
+    page.counter("binnacle_backup_failures_total", "Attempts to read or write that failed.", status.failures);
+    page.gauge(
+        "binnacle_backup_last_gap_timestamp_seconds",
+        "When the last gap in the backup ended; 0 if there was none.",
+        status.gap_ms / 1000,
+    );
 }
 
 fn server(page: &mut Page, internals: &Internals) {

@@ -52,7 +52,7 @@ use crate::{
     long,
     maintenance::MaintenanceService,
     metrics::{Method, MethodCounters},
-    status,
+    past, status,
     watch::WatchService,
 };
 pub(crate) use frequent::KvMethod;
@@ -258,6 +258,9 @@ impl Services {
             Some("v3lockpb.Lock") => self.lock.clone().call(request).await,
             Some("v3electionpb.Election") => self.election.clone().call(request).await,
             Some("grpc.health.v1.Health") => self.health.clone().call(request).await,
+            Some(_) if request.uri().path() == past::READ_PATH => {
+                Ok(past::serve(&self.context, request).await)
+            }
             Some(other) => Ok(Status::unimplemented(format!("unknown service {other}")).into_http()),
             None => Ok(Status::unimplemented("malformed method name").into_http()),
         };

@@ -36,9 +36,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("placement", &["apimachinery"]),
     ("rehearsal", &["apimachinery"]),
     ("replica", &["wal", "mvcc", "wire", "supervise"]),
+    ("backup", &["mvcc", "outbound", "replica", "supervise"]),
     (
         "store",
         &[
+            "backup",
             "replica",
             "mvcc",
             "wire",

@@ -117,11 +117,22 @@ pub fn restore(options: &Options, progress: Progress<'_>) -> Result<Restored, Re
         check_hash(&file, progress).map_err(io_error)??;
     }
     let reader = Reader::open(file).map_err(|source| database(path, source))?;
-    let bootstrap::Bootstrap { identity, members } = bootstrap::first_members(&config);
-    let mut state = NewState::create(&options.data_dir, identity, &members)?;
+    let (mut state, identity) = create(&config)?;
     fill(&mut state, reader, options, progress)?;
     let revision = state.finish()?;
     Ok(Restored { cluster_id: identity.cluster_id, member_id: identity.member_id, revision })
+}
+
+/// An empty state in `options.data_dir` for the members of `options`, to be filled from another source than a snapshot.
+pub fn begin(options: &Options) -> Result<NewState, RestoreError> {
+    let config = config(options)?;
+    check_empty(&options.data_dir)?;
+    Ok(create(&config)?.0)
+}
+
+fn create(config: &Config) -> Result<(NewState, replica::Identity), RestoreError> {
+    let bootstrap::Bootstrap { identity, members } = bootstrap::first_members(config);
+    Ok((NewState::create(&config.data_dir, identity, &members)?, identity))
 }
 
 /// Copies everything but the members from the database `options.snapshot` to the state.

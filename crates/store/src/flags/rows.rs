@@ -46,6 +46,11 @@ rows! {
     Switch Honoured "socket-reuse-port" "false" "Let other processes listen on the same ports.";
     Switch Honoured "socket-reuse-address" "false" "Set SO_REUSEADDR (always on).";
 
+    // The continuous backup, which etcd lacks.
+    Value Honoured "backup-to" "" "Folder or s3://BUCKET/PREFIX to which every change is copied within seconds.";
+    Value Honoured "backup-key-file" "" "File with a secret of 32 bytes or more that encrypts the backup.";
+    Value Honoured "backup-retention" "168h" "How far back the backup can restore.";
+
     // The cluster.
     Value Honoured "initial-advertise-peer-urls" "http://localhost:2380" "This member's peer URLs as others see them.";
     Value Honoured "initial-cluster" "" "name=URL of each first member; this member alone if empty.";

@@ -1,0 +1,109 @@
+//! The member's past: the flags of its continuous backup, and the call `binnacle.History/Read`, which etcd lacks.
+//!
+//! Not here: the backup and the search themselves (crate `backup`).
+
+use std::{path::Path, sync::Arc};
+
+use backup::{Answer, Backup, History, Key, Query, Settings, Target};
+use futures_util::future::BoxFuture;
+use http::uri::PathAndQuery;
+use replica::Handle;
+use tonic::{Request, Response, Status, body::Body};
+use tonic_prost::ProstCodec;
+
+use crate::{
+    ConfigError, Flags,
+    context::{Context, Learner},
+    gate,
+};
+
+pub(crate) const READ_PATH: &str = "/binnacle.History/Read";
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Past {
+    history: History,
+    backup: Option<Arc<Backup>>,
+}
+
+impl Past {
+    pub(crate) fn start(handle: Handle, settings: Option<Settings>) -> Result<Past, ConfigError> {
+        let history = History::new(handle, settings);
+        let backup = Backup::start(&history).map_err(|error| invalid("backup-to", "", &error))?;
+        Ok(Past { history, backup: backup.map(Arc::new) })
+    }
+
+    /// It checks no permissions.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// `None` if this member has no target.
+    pub fn backup_status(&self) -> Option<backup::Status> {
+        self.backup.as_ref().map(|backup| backup.status())
+    }
+
+    pub(crate) async fn finish_backup(&self) {
+        if let Some(backup) = &self.backup {
+            backup.finish().await;
+        }
+    }
+}
+
+/// Asks a member for the history of keys.
+pub fn read(
+    transport: wire::Transport,
+    query: Request<Query>,
+) -> BoxFuture<'static, Result<Response<Answer>, Status>> {
+    Box::pin(async move {
+        let mut client =
+            tonic::client::Grpc::new(transport).max_decoding_message_size(wire::MESSAGE_SIZE_BYTES_MAX);
+        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        client.unary(query, PathAndQuery::from_static(READ_PATH), ProstCodec::default()).await
+    })
+}
+
+/// Answers `read`. The past has what was deleted on purpose, and what a user could not read then; so it is for root.
+pub(crate) async fn serve(context: &Arc<Context>, request: http::Request<Body>) -> http::Response<Body> {
+    let context = context.clone();
+    let answer = move |request: Request<Query>| -> BoxFuture<'static, Result<Response<Answer>, Status>> {
+        let context = context.clone();
+        Box::pin(async move {
+            let credentials = context.precheck(&request, Learner::Refuses)?;
+            context.barrier().await?;
+            context.gate.authorize(&context.caller(&credentials)?, gate::Maintenance)?;
+            context.past.history.read(request.into_inner()).await.map(Response::new).map_err(|error| {
+                match error {
+                    backup::Error::TooLarge(_) => Status::resource_exhausted(error.to_string()),
+                    _ => Status::unavailable(error.to_string()),
+                }
+            })
+        })
+    };
+    tonic::server::Grpc::new(ProstCodec::default()).unary(tower::service_fn(answer), request).await
+}
+
+/// `None` without `--backup-to`.
+pub(crate) fn backup_settings(flags: &Flags) -> Result<Option<Settings>, ConfigError> {
+    let wrong = |name, error: &dyn std::fmt::Display| invalid(name, flags.value(name), error);
+    if flags.value("backup-to").is_empty() {
+        return Ok(None);
+    }
+    let target = Target::parse(flags.value("backup-to")).map_err(|error| wrong("backup-to", &error))?;
+    let key =
+        Some(flags.value("backup-key-file")).filter(|path| !path.is_empty()).map(Path::new).map(Key::read);
+    let key = key.transpose().map_err(|error| wrong("backup-key-file", &error))?;
+    let retention =
+        retention(flags.value("backup-retention")).map_err(|why| wrong("backup-retention", &why))?;
+    Ok(Some(Settings::new(target, key, retention)))
+}
+
+/// Parses the value of `--backup-retention`.
+pub fn retention(text: &str) -> Result<std::time::Duration, &'static str> {
+    let parsed = duration::parse(text).ok().filter(|retention| retention.as_secs() >= 1);
+    parsed.ok_or("it must be a duration of a second or more, such as 168h")
+}
+
+fn invalid(name: &'static str, value: &str, reason: &dyn std::fmt::Display) -> ConfigError {
+    ConfigError::Value { name, value: value.to_owned(), reason: reason.to_string() }
+}
