@@ -10,6 +10,7 @@ mod components;
 mod discovery;
 mod eviction;
 pub(crate) mod health;
+mod history;
 mod metrics;
 pub(crate) mod nonresource;
 mod openapi;
@@ -98,6 +99,9 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
         subresource: info.subresource.clone(),
         request,
     };
+    if let Some(store) = server.0.history.get().filter(|_| call.subresource == history::SUBRESOURCE) {
+        return Box::pin(history::get(call, store.as_ref())).await;
+    }
     call.check_path(&verb)?;
     if !call.subresource.is_empty() {
         return subresource::dispatch(call, &verb).await;

@@ -15,6 +15,7 @@ mod start_error;
 // The state of a running server.
 mod documents;
 mod lifecycle;
+mod past;
 mod state;
 
 // Serving requests.
@@ -32,6 +33,7 @@ pub use apiconfig::config::{
 pub use apiconfig::{ConfigError, Egress, FeatureGates, RuntimeConfig, TlsError};
 pub use apirequest::{Body, BoxError, User};
 pub use flags::Flags;
+pub use past::{KeyChange, KeyChanges, KeyHistory, Keys};
 pub use self_signed::SelfSignedError;
 pub use server::ServeError;
 pub use server::starting::while_starting;

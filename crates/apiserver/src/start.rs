@@ -87,6 +87,7 @@ async fn start_unboxed(
         draining: shutdown.child_token(),
         system_objects_created: CancellationToken::new(),
         mounted: OnceLock::new(),
+        history: OnceLock::new(),
     }));
     tokio::select! {
         ensured = default_objects::ensure(&server) => ensured?,

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cors::Cors;
 use crate::documents::Documents;
 use crate::lifecycle::Health;
+use crate::past::KeyHistory;
 
 /// A running API server; clones share everything.
 #[derive(Clone)]
@@ -43,6 +44,7 @@ pub(crate) struct Layers {
     /// Cancelled when they exist.
     pub(crate) system_objects_created: CancellationToken,
     pub(crate) mounted: OnceLock<(&'static str, Handler)>,
+    pub(crate) history: OnceLock<Box<dyn KeyHistory>>,
 }
 
 /// Answers the requests below a prefix; see [`ApiServer::mount`].
@@ -64,6 +66,11 @@ impl ApiServer {
     /// Lets the program around this server answer the paths that begin with `prefix`. Only the first call counts.
     pub fn mount(&self, prefix: &'static str, handler: Handler) {
         self.0.mounted.get_or_init(|| (prefix, handler));
+    }
+
+    /// Gives every stored kind the subresource `history`. Only the first call counts.
+    pub fn serve_history(&self, store: Box<dyn KeyHistory>) {
+        self.0.history.get_or_init(|| store);
     }
 
     /// Resolves when the system objects exist: APIServices, PriorityClasses, the ServiceCIDR, FlowSchemas.

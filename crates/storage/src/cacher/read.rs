@@ -119,6 +119,18 @@ impl Cacher {
         Ok(Object::of(&self.adopt_record(stored, item, &found)?))
     }
 
+    /// Decrypts and decodes what the store once had under the key of `item`, in the version of `resource`.
+    pub async fn show_former(
+        &self,
+        resource: &Arc<Resource>,
+        item: &str,
+        Stored { value, revision }: Stored,
+    ) -> Result<Arc<Object>, Status> {
+        let key = self.key(resource.stored(), item);
+        let value = self.storage.decrypt(key.as_bytes(), value).await.map_err(ReadError::from)?;
+        self.show(resource, &self.adopt(resource.stored(), item, Stored { value, revision })?).await
+    }
+
     pub fn adopt_record(
         &self,
         stored: &Resource,

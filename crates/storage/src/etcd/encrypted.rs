@@ -45,7 +45,7 @@ impl Storage {
         }
     }
 
-    pub(super) async fn decrypt(&self, key: &[u8], value: Bytes) -> Result<Bytes, CorruptObject> {
+    pub(crate) async fn decrypt(&self, key: &[u8], value: Bytes) -> Result<Bytes, CorruptObject> {
         match &self.encryption {
             None => Ok(value),
             Some(encryption) => Box::pin(encryption.decrypt(key, value)).await.map_err(undecryptable),

@@ -1,0 +1,194 @@
+//! The subresource `history` of every stored kind, which Kubernetes does not have: an object's former versions.
+//!
+//! `NAME/history?limit=N` returns the changes of one object, newest first. With `deletedSinceRevision` or
+//! `deletedSinceTime`, the name is ignored, and it returns the last changes of each object that was deleted since, and
+//! whose name begins with `prefix`. Invariant: the caller may read the subresource, and may also get or list the
+//! objects themselves, so the past shows nobody a kind that is closed to them. Not here: the search (past.rs).
+
+use std::collections::HashSet;
+
+use apimachinery::status::Status;
+use apimachinery::views::View as _;
+use apimachinery::views::metav1::ManagedFieldsEntry;
+use apimachinery::{Value, meta, time};
+use apirequest::info::query_value;
+use apirequest::{Body, response};
+use auth::authz::Attributes;
+use http::{HeaderValue, Response, StatusCode};
+use serde_json::{Map, json};
+use storage::etcd::Stored;
+use storage::{group_resource, item};
+
+use super::Call;
+use crate::past::{KeyChange, KeyChanges, KeyHistory, Keys};
+
+pub(super) const SUBRESOURCE: &str = "history";
+const LIMIT_DEFAULT: u32 = 20;
+const LIMIT_MAX: u32 = 10_000;
+/// So many changed items of a list are enough to find their manager.
+const ITEMS_COMPARED_MAX: usize = 8;
+
+pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Response<Body>, Status> {
+    let (resource, cacher) = (&call.resource, call.server.cacher());
+    if call.request.info().verb != "get" {
+        return Err(Status::method_not_allowed(group_resource(resource), &call.request.info().verb));
+    }
+    // A namespace is authorized as if it were inside of itself, so the path must say so.
+    let is_misplaced =
+        !resource.namespaced && !["", &call.name].contains(&call.request.info().namespace.as_str());
+    if is_misplaced || resource.is_computed() || !cacher.is_in_main_store(resource.stored()) {
+        return Err(Status::no_such_resource());
+    }
+    let limit =
+        parameter(&call, "limit", |text| text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit)))?;
+    let keys = keys(&call)?;
+    authorize(&call, &keys).await?;
+    call.request.notes().withhold_bodies();
+    // One more, for the manager of the oldest change.
+    let limit: u32 = limit.unwrap_or(LIMIT_DEFAULT);
+    let read = store.read(keys, limit + 1).await;
+    let KeyChanges { changes, limits } = read.map_err(Status::service_unavailable)?;
+    // As text at once, because trees are many times as large.
+    let mut body = br#"{"items":["#.to_vec();
+    for (place, changes) in changes.chunk_by(|one, next| one.key == next.key).enumerate() {
+        body.extend((place > 0).then_some(b','));
+        response::write_json(&mut body, &describe(&call, changes, limit as usize).await);
+    }
+    body.extend(format!(r#"],"limits":{}}}"#, json!(limits)).into_bytes());
+    Ok(response::bytes(StatusCode::OK, HeaderValue::from_static("application/json"), body))
+}
+
+/// The first `limit` changes of one object.
+async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize) -> Value {
+    let (resource, cacher) = (&call.resource, call.server.cacher());
+    let item = changes[0].key.get(cacher.key(resource.stored(), "").len()..).unwrap_or_default();
+    let item = String::from_utf8_lossy(item);
+    let (namespace, name) = item.split_once('/').unwrap_or(("", &item));
+    let mut versions = Vec::new();
+    for KeyChange { value, revision, .. } in changes {
+        versions.push(match value.clone().map(|value| Stored { value, revision: *revision }) {
+            Some(stored) => {
+                cacher.show_former(resource, &item, stored).await.map(|it| Some(it.record().decode()))
+            }
+            None => Ok(None),
+        });
+    }
+    let object = |place: usize| versions.get(place)?.as_ref().ok()?.as_ref();
+    let shown = changes.iter().enumerate().take(limit).map(|(place, change)| {
+        let kind = match change {
+            KeyChange { value: None, .. } => "DELETED",
+            KeyChange { is_creation: true, .. } => "ADDED",
+            _ => "MODIFIED",
+        };
+        json!({
+            "type": kind,
+            "revision": change.revision,
+            "time": change.time_ms.map(|time_ms| time::format_us(time_ms * 1000)),
+            "manager": object(place).and_then(|new| manager(new, object(place + 1))),
+            "object": object(place),
+            "error": versions[place].as_ref().err().map(|status| &status.message),
+        })
+    });
+    json!({"namespace": namespace, "name": name, "changes": shown.collect::<Vec<_>>()})
+}
+
+fn parameter<T>(call: &Call<'_>, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Status> {
+    let parsed =
+        |text: String| parse(&text).ok_or_else(|| Status::bad_request(format!("invalid {name}: {text:?}")));
+    query_value(call.query(), name).map(parsed).transpose()
+}
+
+fn keys(call: &Call<'_>) -> Result<Keys, Status> {
+    let revision = parameter(call, "deletedSinceRevision", |text| text.parse().ok())?;
+    let time_us = parameter(call, "deletedSinceTime", time::parse_us)?;
+    let prefix = query_value(call.query(), "prefix").unwrap_or_default();
+    let is_one = revision.is_none() && time_us.is_none();
+    if call.resource.namespaced && call.namespace.is_empty() && (is_one || !prefix.is_empty()) {
+        return Err(Status::bad_request("a name or a prefix needs a namespace"));
+    }
+    let key = |name: &str| call.server.cacher().key(call.resource.stored(), &item(&call.namespace, name));
+    Ok(match is_one {
+        true => Keys::One(key(&call.name)),
+        false => Keys::Deleted {
+            prefix: key(&prefix),
+            since_revision: revision.unwrap_or(0),
+            since_ms: time_us.unwrap_or(0) / 1000,
+        },
+    })
+}
+
+async fn authorize(call: &Call<'_>, keys: &Keys) -> Result<(), Status> {
+    let asked = Attributes::of_request(call.request.caller(), call.request.info());
+    let needed = match keys {
+        Keys::One(_) => vec![Attributes { subresource: "", ..asked }],
+        // A permission for the name in the path says nothing about other objects.
+        Keys::Deleted { .. } => {
+            let all = Attributes { name: "", namespace: &call.namespace, ..asked };
+            vec![all, Attributes { verb: "list", subresource: "", ..all }]
+        }
+    };
+    for attributes in &needed {
+        call.server
+            .authorizer()
+            .decide_settled(call.server.cacher(), attributes)
+            .await
+            .or_refuse(attributes)?;
+    }
+    Ok(())
+}
+
+/// The field manager that made `new` of `old`: the owner of what has changed, or else the one with a new entry. `None`
+/// for a write that only removes fields of others.
+fn manager<'a>(new: &'a Value, old: Option<&'a Value>) -> Option<&'a str> {
+    let entries = |object: &'a Value| meta::of(object).managed_fields().iter().map(ManagedFieldsEntry::of);
+    let stamp = |entry: ManagedFieldsEntry<'a>| (entry.time().text(), entry.manager());
+    let old = old.unwrap_or(&Value::Null);
+    let earlier: HashSet<_> = entries(old).map(stamp).collect();
+    let owners = entries(new).filter(|entry| owns_change(entry.fields_v1().json(), old, new)).map(stamp);
+    let renewed = || entries(new).map(stamp).filter(|stamp| !earlier.contains(stamp)).max();
+    Some(owners.max().or_else(renewed)?.1)
+}
+
+/// `fields` is a set in the form of `fieldsV1`.
+fn owns_change(fields: &Value, old: &Value, new: &Value) -> bool {
+    let Some(fields) = fields.as_object().filter(|fields| !fields.is_empty() && old != new) else {
+        return old != new;
+    };
+    let (before, after) = (old.as_array().into_iter().flatten(), new.as_array().into_iter().flatten());
+    let unchanged: HashSet<&Value> = before.clone().collect();
+    let changed: Vec<&Value> =
+        after.filter(|item| !unchanged.contains(item)).take(ITEMS_COMPARED_MAX).collect();
+    fields.iter().any(|(step, inner)| match step.split_once(':') {
+        Some(("f", name)) => owns_change(inner, &old[name], &new[name]),
+        Some(("v", text)) => serde_json::from_str(text).is_ok_and(|item: Value| changed.contains(&&item)),
+        Some(("k", text)) => {
+            let key: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+            let has_key = |item: &&Value| key.iter().all(|(name, value)| item[name] == *value);
+            let earlier = || before.clone().find(has_key).unwrap_or(&Value::Null);
+            changed.iter().copied().find(has_key).is_some_and(|item| owns_change(inner, earlier(), item))
+        }
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_of_the_manager_that_owns_it_also_within_one_second() {
+        let entry =
+            |manager, fields| json!({"manager": manager, "time": "2026-01-01T00:00:00Z", "fieldsV1": fields});
+        let of_item = |name: &str| json!({"f:items": {r#"k:{"name":"a"}"#: {".": {}, name: {}}}});
+        let entries = [entry("sizer", of_item("f:size")), entry("painter", of_item("f:color"))];
+        let object = |item| json!({"metadata": {"managedFields": entries}, "items": [{"name": "b"}, item]});
+        let old = object(json!({"name": "a", "size": 1, "color": "red", "unowned": 1}));
+        for (item, expected) in [
+            (json!({"name": "a", "size": 2, "color": "red"}), Some("sizer")),
+            (json!({"name": "a", "size": 1, "color": "blue"}), Some("painter")),
+            (json!({"name": "a", "size": 1, "color": "red"}), None),
+        ] {
+            assert_eq!(manager(&object(item), Some(&old)), expected);
+        }
+    }
+}
