@@ -91,9 +91,7 @@ class Browser:
 
     def screen(self, width: int, height: int, scheme: str) -> None:
         phone = width < 600
-        self.call(
-            "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=phone
-        )
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=phone)
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def close(self) -> None:
@@ -235,10 +233,17 @@ def check(browser: Browser, link: str, folder: pathlib.Path, pictures: pathlib.P
     assert not browser.ask("document.getElementById('pod').open")
     assert browser.ask(focused) == "default/stuck", "the focus is where it was"
 
-    browser.ask(
-        "document.getElementById('a-user').value = 'jane'; document.querySelector('#access button').click()"
-    )
+    browser.ask("document.getElementById('a-user').value = 'jane'; document.querySelector('#access button').click()")
     until("it tells who may do what", lambda: browser.ask("document.getElementById('answer').textContent")[:3] == "No.")
+
+    browser.ask(
+        "document.getElementById('o-name').value = 'web'; document.querySelector('#history-form button').click()"
+    )
+    versions = "document.getElementById('versions').textContent"
+    until("it shows a history", lambda: "- spec.replicas: 5+ spec.replicas: 6" in browser.ask(versions))
+    picture("history")
+    assert not (pale := browser.ask(PALE)), f"hard to read: {pale}"
+    browser.press("Escape", 27)
 
     for event in browser.events:
         method, parameters = event.get("method"), event.get("params", {})

@@ -4,6 +4,7 @@
 //! `scheduler`, `controllers` and `ctl` take the flags of the programs that they replace. Their own crates parse
 //! them; they are listed here so that `--help` shows them.
 
+pub(crate) mod past;
 pub(crate) mod rehearsal;
 
 use std::ffi::OsString;
@@ -54,6 +55,13 @@ pub(crate) enum Command {
     NodeConfig(NodeConfig),
     /// Check the members, their disks, clocks and certificates, and the webhooks; say what to do about each problem
     Doctor(Doctor),
+    /// List, verify and restore the continuous backup of --backup-to
+    #[command(subcommand)]
+    Backup(past::Backup),
+    /// Show each change of an object or a key, with its time and who made it
+    History(past::History),
+    /// Bring back a deleted object with its dependents, a whole namespace, or keys
+    Undelete(past::Undelete),
     /// Show why a pod was placed on its node, or why it is pending
     Explain(Explain),
     /// Send the calls of webhooks and APIServices to a program on this machine, or skip them
@@ -144,6 +152,8 @@ pub(crate) struct Up {
     /// Encrypt Secrets in the store, with a key in the folder. Members that join later get the key
     #[arg(long)]
     pub(crate) encrypt_secrets: bool,
+    #[command(flatten)]
+    pub(crate) backup: past::BackupFlags,
     /// YAML file with flags of the parts, in the sections apiserver, store, scheduler and controllers
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -195,6 +205,8 @@ pub(crate) struct LocalCluster {
     /// Store peer ports, one per member [default: 2380,22380,32380,...]
     #[arg(long, value_delimiter = ',')]
     pub(crate) peer_ports: Vec<u16>,
+    #[command(flatten)]
+    pub(crate) backup: past::BackupFlags,
     /// Seconds until a member that ended is started again; 0 leaves it down
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     pub(crate) restart_after_s: u64,

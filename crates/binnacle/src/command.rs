@@ -57,6 +57,9 @@ pub fn main() -> ExitCode {
         Command::Member(options) => block_on(machines::commands::run(options)),
         Command::NodeConfig(options) => block_on(machines::node_config::run(options)),
         Command::Doctor(options) => block_on(machines::doctor::run(options)),
+        Command::Backup(options) => block_on(crate::backups::run(options)),
+        Command::History(options) => block_on(crate::history::show(options)),
+        Command::Undelete(options) => block_on(crate::history::undelete(options)),
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "restore") => {
             restore::store_restore(&forwarded.arguments[1..])
         }

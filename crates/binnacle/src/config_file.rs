@@ -28,6 +28,7 @@ const OF_APISERVER: Refused = &[
 ];
 
 const OF_STORE: Refused = &[
+    (&["backup-"], "give up itself the flag of that name"),
     (&["listen-client-", "listen-peer-", "advertise-"], "use the flags --store, --peer and --advertise"),
     (
         &["name", "data-dir", "initial-cluster", "initial-advertise-", "discovery"],

@@ -21,11 +21,13 @@ mod embedded_store;
 mod host;
 
 // The command line.
+mod backups;
 mod cli;
 #[doc(hidden)]
 pub mod command;
 mod envtest;
 mod explain;
+mod history;
 mod kubeconfig;
 mod local_cluster;
 mod logging;
@@ -44,6 +46,7 @@ mod copy;
 mod folder;
 mod machines;
 mod member;
+mod past;
 mod pki;
 mod ports;
 mod rehearse;

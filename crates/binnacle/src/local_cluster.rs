@@ -68,7 +68,8 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     folder.remember(&settings)?;
     let plans = ports.plans(folder.path());
     let pki_dir = folder.path().join("pki");
-    let pki = Pki::open_or_create(&pki_dir)?;
+    let pki = std::sync::Arc::new(Pki::open_or_create(&pki_dir)?);
+    let backup = crate::past::choose(&options.backup, &folder, &pki)?;
     let admin = member::issue_admin(&pki)?;
     let kubeconfig = folder.path().join("admin.kubeconfig");
     let servers: Vec<(&str, String)> =
@@ -100,6 +101,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let stores = plans.iter().map(|plan| format!("http://{}", plan.store)).collect();
     let page = status_page::beside(options.status_page, &kubeconfig, stores, signals.token())?;
     print_overview(&plans, &members, &kubeconfig, elapsed, page.as_deref());
+    backup.iter().for_each(|backup| say(&crate::past::describe(backup)));
 
     let mut ended = JoinSet::new();
     for (position, child) in members.drain(..).enumerate() {

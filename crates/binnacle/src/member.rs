@@ -65,6 +65,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         controllers: options.controllers,
         server_names: Vec::new(),
         is_durable: true,
+        backup: crate::past::remembered(&pki)?,
         advertised: None,
         has_joined: false,
         encrypts_secrets: false,
@@ -169,6 +170,7 @@ impl Running {
             release: plan.parts.release,
         };
         service.mount(&api);
+        api.serve_history(Box::new(crate::past::OwnHistory(roster.past.history().clone())));
         let api_ended = supervise::Tasks::new("member").spawn_with_result("API server", {
             // If the API server ends, the drop guard stops the other parts.
             let (api, serving, ended) = (api.clone(), serving.clone(), ended.clone());
@@ -234,11 +236,12 @@ fn start_store(
     ended: CancellationToken,
 ) -> Result<StoreThread> {
     let advertised = plan.advertised.map(|_| plan.peer_url());
+    let backup = plan.backup.clone();
     let (started_sender, started) = oneshot::channel();
     let (ended_sender, store_ended) = oneshot::channel();
     std::thread::Builder::new().name("store".to_owned()).spawn(move || {
         let _guard = ended.drop_guard();
-        let result = run_store(config, advertised, shutdown, started_sender);
+        let result = run_store(config, backup, advertised, shutdown, started_sender);
         drop(ended_sender.send(result));
     })?;
     Ok(StoreThread { started, ended: store_ended })
@@ -246,13 +249,14 @@ fn start_store(
 
 fn run_store(
     config: store::Config,
+    backup: Option<backup::Settings>,
     advertised_peer_url: Option<String>,
     shutdown: CancellationToken,
     started: oneshot::Sender<Result<Roster>>,
 ) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async move {
-        let store = match open_store(config, &shutdown).await {
+        let store = match open_store(config, backup, &shutdown).await {
             Ok(store) => store,
             Err(error) => {
                 drop(started.send(Err(error.into())));
@@ -274,16 +278,17 @@ fn run_store(
 
 pub(crate) async fn open_store(
     mut config: store::Config,
+    backup: Option<backup::Settings>,
     shutdown: &CancellationToken,
 ) -> Result<store::Store, store::StartError> {
-    match store::start(config.clone(), shutdown.clone()).await {
+    match store::start_with_backup(config.clone(), backup.clone(), shutdown.clone()).await {
         // Restored data, or data written with another peer port, belongs to a cluster with other ids. A single member
         // continues with those ids.
         Err(store::StartError::Bootstrap(store::BootstrapError::OtherCluster { .. }))
             if config.initial_cluster.len() == 1 =>
         {
             config.initial_cluster_state = store::ClusterState::Existing;
-            store::start(config, shutdown.clone()).await
+            store::start_with_backup(config, backup, shutdown.clone()).await
         }
         started => started,
     }

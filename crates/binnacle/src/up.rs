@@ -130,6 +130,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         controllers: flags.controllers(rehearsal.controllers())?,
         server_names: flags.tls_san.clone(),
         is_durable,
+        backup: crate::past::choose(&options.backup, &folder, &pki)?,
         encrypts_secrets: options.encrypt_secrets,
         parts,
         rehearsal,
@@ -218,6 +219,7 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
     };
     say(&format!("binnacle is ready after {elapsed_ms} ms: API {api}, store {store}"));
     growth.iter().chain(&plan.rehearsal.notes).for_each(|line| say(line));
+    plan.backup.iter().for_each(|backup| say(&crate::past::describe(backup)));
     say("Type in another terminal:");
     say(&format!("  export KUBECONFIG={}", quoted_path(&started.kubeconfig)));
     say("  kubectl get nodes,pods -A");

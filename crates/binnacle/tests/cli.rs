@@ -1,5 +1,8 @@
 //! The built binary on a terminal: bad input gives one clear line and a non-zero exit status, never a panic.
 
+#[path = "cli/backup.rs"]
+mod backup;
+
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};
 use std::path::Path;

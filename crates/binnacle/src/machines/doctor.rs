@@ -17,6 +17,7 @@ const LAG_MAX: u64 = 5000;
 const SYNC_MS_MAX: u64 = 100;
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const SKEW_MS_MAX: i64 = 1000;
+const BACKUP_AGE_S_MAX: u64 = 30;
 /// A member renews its certificates 30 days before their end. Nothing renews a CA.
 const LEAF_DAYS_MIN: i64 = 29;
 const CA_DAYS_MIN: i64 = 365;
@@ -62,6 +63,9 @@ pub(crate) async fn run(options: Doctor) -> Result<()> {
     }
     findings.extend(answered.iter().flat_map(|(name, answer)| of_member(name, &answer.report)));
     findings.extend(of_clocks(&answered));
+    let has_backup = answered.iter().any(|(_, answer)| answer.report.backup.is_some());
+    findings
+        .extend(answered.iter().filter(|_| has_backup).map(|(name, answer)| of_backup(name, &answer.report)));
     let mut problems = 0;
     for finding in &findings {
         match finding {
@@ -187,6 +191,27 @@ fn of_member(name: &str, report: &Report) -> Vec<Finding> {
         findings.push(Fine(format!("{name} reaches all {} webhooks", webhooks.len())));
     }
     findings
+}
+
+fn of_backup(name: &str, report: &Report) -> Finding {
+    let Some(backup) = &report.backup else {
+        let what = format!("{name} does not take over the backup if the others are lost");
+        return Problem(what, "start it with the same --backup-to".to_owned());
+    };
+    let gap = backup.gap.as_ref().map(|time| format!(", and has a gap before {time}")).unwrap_or_default();
+    let age = match backup.revision {
+        0 => format!("{name} has seen no complete backup in the {} s since its start", backup.age_s),
+        revision => format!("{name}: the last backup is {} s old, at revision {revision}{gap}", backup.age_s),
+    };
+    match &backup.error {
+        Some(error) => {
+            Problem(format!("{age}: {error}"), "mend the target of --backup-to, or its key".to_owned())
+        }
+        None if backup.age_s > BACKUP_AGE_S_MAX => {
+            Problem(age, "check that the target is fast enough, and that the member has a leader".to_owned())
+        }
+        None => Fine(age),
+    }
 }
 
 /// Compares the members with each other, so the clock of this machine does not matter.

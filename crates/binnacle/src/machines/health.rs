@@ -35,6 +35,8 @@ pub(super) struct Report {
     pub(super) sync_ms: u64,
     /// Why a write fails.
     pub(super) disk_error: Option<String>,
+    /// `None` if the member has no target.
+    pub(super) backup: Option<Backup>,
     pub(super) certificates: Vec<Certificate>,
     /// `None` if they could not be listed.
     pub(super) webhooks: Option<Vec<Webhook>>,
@@ -46,6 +48,29 @@ pub(super) struct Certificate {
     pub(super) file: String,
     pub(super) ends_s: i64,
     pub(super) is_ca: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Backup {
+    pub(super) age_s: u64,
+    /// 0 until the member has seen a state that can be restored.
+    pub(super) revision: i64,
+    /// When the last gap ended.
+    pub(super) gap: Option<String>,
+    pub(super) error: Option<String>,
+}
+
+impl From<backup::Status> for Backup {
+    fn from(status: backup::Status) -> Backup {
+        let gap = backup::Moment { revision: 0, time_ms: status.gap_ms }.time();
+        Backup {
+            age_s: status.age().as_secs(),
+            revision: status.revision,
+            gap,
+            error: status.error.or(status.upkeep_error),
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,6 +87,7 @@ pub(super) async fn report(
     data_dir: &Path,
     client: &Client,
     server: &ApiServer,
+    backup: Option<backup::Status>,
 ) -> Result<Value> {
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let (began_ms, dir) = (now_ms(), data_dir.to_owned());
@@ -73,6 +99,7 @@ pub(super) async fn report(
         free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
+        backup: backup.map(Backup::from),
         certificates: certificates(name, pki_dir),
         webhooks: timeout(WEBHOOKS_TIMEOUT, webhooks(client, server)).await.ok().and_then(Result::ok),
         ended_ms: now_ms(),

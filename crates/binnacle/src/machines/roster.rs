@@ -15,6 +15,7 @@ const PREFIX: &str = "/binnacle/members/";
 pub(crate) struct Roster {
     pub(super) handle: Handle,
     client: wire::Client,
+    pub(crate) past: store::past::Past,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,7 +35,7 @@ pub(super) struct Entry {
 
 impl Roster {
     pub(crate) fn of(store: &store::Store) -> Roster {
-        Roster { handle: store.handle(), client: store.client() }
+        Roster { handle: store.handle(), client: store.client(), past: store.past() }
     }
 
     pub(crate) fn client(&self) -> wire::Client {

@@ -60,7 +60,15 @@ impl Service {
                 ("GET", ["members"]) => self.members().await,
                 ("DELETE", ["members", name]) => self.remove(name).await,
                 ("GET", ["health"]) => {
-                    health::report(&self.name, self.pki.dir(), &self.data_dir, &client, &request.server).await
+                    health::report(
+                        &self.name,
+                        self.pki.dir(),
+                        &self.data_dir,
+                        &client,
+                        &request.server,
+                        self.roster.past.backup_status(),
+                    )
+                    .await
                 }
                 ("POST", ["join"]) => self.admit(&client, &request.user, request.body).await,
                 _ => Err(Status::no_such_resource().into()),

@@ -39,6 +39,7 @@ pub(crate) struct Plan {
     pub(crate) server_names: Vec<String>,
     /// Whether writes are synced.
     pub(crate) is_durable: bool,
+    pub(crate) backup: Option<backup::Settings>,
     /// Whether to make a key for Secrets. One that exists is always used.
     pub(crate) encrypts_secrets: bool,
     pub(crate) parts: Parts,

@@ -1,0 +1,158 @@
+//! The command lines of `backup`, `history` and `undelete`, and the flags of a continuous backup.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+use serde::{Deserialize, Serialize};
+
+use super::Access;
+
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupFlags {
+    /// Copy every change and the cluster's keys within seconds to a folder or s3://BUCKET/PREFIX; `off` ends that
+    #[arg(long, value_name = "TARGET")]
+    pub(crate) backup_to: Option<String>,
+    /// Encrypt the backup with the secret in this file, such as that of `openssl rand -base64 32`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) backup_key_file: Option<PathBuf>,
+    /// How far back the backup can restore [default: 168h]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) backup_retention: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Backup {
+    /// Show which times and revisions can be restored
+    List(Source),
+    /// Read every file, and restore the newest state into a temporary folder
+    Verify(Source),
+    /// Make a folder for `up`, or a member's data directory, with the state at a time or a revision
+    Restore(Restore),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Source {
+    /// As given to --backup-to
+    pub(crate) target: String,
+    /// As given to --backup-key-file
+    #[arg(long, visible_alias = "backup-key-file", value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Which backup, if several clusters have written to the target; `backup list` shows them
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("place").required(true).args(["dir", "data_dir"])))]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    pub(crate) source: Source,
+    /// A time such as 2026-05-04T12:30:00Z, or how long ago, such as 10m [default: the newest state]
+    #[arg(long, value_parser = time_ms, conflicts_with = "revision")]
+    pub(crate) time: Option<i64>,
+    /// The last revision to restore
+    #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) revision: Option<i64>,
+    /// Added to the revision, with all before marked as compacted, so that clients drop their caches; 0 does neither
+    #[arg(long, default_value_t = 1_000_000_000, value_parser = clap::value_parser!(i64).range(0..1 << 60))]
+    pub(crate) bump_revision: i64,
+    /// A new folder for `binnacle up`, with the cluster's keys
+    #[arg(long, conflicts_with_all = ["name", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"])]
+    pub(crate) dir: Option<PathBuf>,
+    /// A new data directory for `binnacle store`; this and the following flags are the member's
+    #[arg(long)]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// The member's name
+    #[arg(long, default_value = "default")]
+    pub(crate) name: String,
+    /// NAME=URL of each member [default: this one alone]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(crate) initial_cluster: String,
+    /// Keeps clusters with equal URLs apart
+    #[arg(long, default_value = "etcd-cluster")]
+    pub(crate) initial_cluster_token: String,
+    /// The member's peer URLs
+    #[arg(long, default_value = "http://localhost:2380")]
+    pub(crate) initial_advertise_peer_urls: String,
+}
+
+/// An object of the API, or a key of the store.
+#[derive(Debug, Args)]
+pub(crate) struct Subject {
+    /// A kind as kubectl takes it, or KIND/NAME; or the word `key`, for a key of the store
+    pub(crate) kind: String,
+    /// The name of the object, or the key
+    pub(crate) name: Option<String>,
+    /// Namespace of the object [default: that of the context, else `default`]
+    #[arg(short, long)]
+    pub(crate) namespace: Option<String>,
+    #[command(flatten)]
+    pub(crate) access: Access,
+    #[command(flatten)]
+    pub(crate) store: StoreAccess,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "For keys")]
+pub(crate) struct StoreAccess {
+    /// Client URLs of the store's members
+    #[arg(long, env = "ETCDCTL_ENDPOINTS", value_delimiter = ',', default_value = "127.0.0.1:2379")]
+    pub(crate) endpoints: Vec<String>,
+    /// The CA of the members' certificates
+    #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE")]
+    pub(crate) cacert: Option<PathBuf>,
+    /// The client's certificate
+    #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// NAME or NAME:PASSWORD of a user with the role root
+    #[arg(long, env = "ETCDCTL_USER", hide_env_values = true)]
+    pub(crate) user: Option<String>,
+    /// That user's password
+    #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
+pub(crate) struct History {
+    /// How many of the newest changes are shown
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..10_000))]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) subject: Subject,
+}
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
+pub(crate) struct Undelete {
+    /// All objects or keys whose names begin with NAME
+    #[arg(long)]
+    pub(crate) prefix: bool,
+    /// What was deleted since a time such as 2026-05-04T12:30:00Z, or within a duration such as 10m
+    /// [default: since the last deletion began]
+    #[arg(long, value_name = "TIME", value_parser = time_ms, conflicts_with = "since_revision")]
+    pub(crate) since: Option<i64>,
+    /// What was deleted at this revision or later
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) since_revision: Option<i64>,
+    /// Only say what would come back
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) subject: Subject,
+}
+
+/// Milliseconds since 1970.
+fn time_ms(text: &str) -> Result<i64, &'static str> {
+    let now = jiff::Timestamp::now();
+    let ago = || now.checked_sub(duration::parse(text.trim_end_matches("ago").trim_end()).ok()?).ok();
+    match text.parse::<jiff::Timestamp>().ok().or_else(ago) {
+        None => Err("write a time with its zone, such as 2026-05-04T12:30:00Z, or a duration, such as 1h30m"),
+        Some(time) if time > now + std::time::Duration::from_secs(60) => Err("that time has not come yet"),
+        Some(time) => Ok(time.as_millisecond().max(1)),
+    }
+}

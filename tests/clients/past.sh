@@ -1,0 +1,162 @@
+#!/usr/bin/env bash
+# The commands of docs/backup.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
+# restore. Usage: past.sh BINNACLE FOLDER_OF_WEED FOLDER_OF_KUBECTL. Needs root: all of it runs in a network namespace
+# with only loopback, and ends with the script. Ends with a non-zero status at the first thing that does not work.
+set -euo pipefail
+step() { printf 'past: %s (%s s)\n' "$*" "$SECONDS"; }
+
+if [ "${1:-}" != --inside ]; then
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  mkdir "$work/bin"
+  ln -s "$(realpath "$1")" "$work/bin/binnacle"
+  PATH="$work/bin:$(realpath "$2"):$(realpath "$3"):$PATH" unshare --net --pid --fork --kill-child --mount-proc \
+    "$BASH" "$0" --inside "$work"
+  exit
+fi
+
+cd "$2"
+ip link set lo up
+fail() { cat last >&2; echo "past: $*" >&2; tail -n 8 ./*.log >&2 || true; exit 1; }
+printed() { grep -qE -- "$1" last || fail "not printed: $1"; }
+# usage: says TEXT COMMAND...   The command succeeds and prints the text.
+says() { "${@:2}" >last 2>&1 || fail "failed: ${*:2}"; printed "$1"; }
+refuses() { if "${@:2}" >last 2>&1; then fail "succeeded: ${*:2}"; fi; printed "$1"; }
+# usage: eventually TEXT COMMAND...   Repeats the command until its output has the text, for three minutes at most.
+eventually() {
+  local text=$1 begun=$SECONDS
+  shift
+  until { "$@" 2>&1 </dev/null || true; } >last && grep -qE -- "$text" last; do
+    [ $((SECONDS - begun)) -lt 180 ] || fail "$* never printed: $text"
+    sleep 0.5
+  done
+}
+revision() { binnacle ctl get k -w fields | awk '$1 == "\"Revision\"" {print $3}'; }
+has_revision() { curl -s "$ETCDCTL_ENDPOINTS/metrics" | awk -v wanted="$1" '$1 == "binnacle_backup_revision" && $2 >= wanted {print "yes"}'; }
+backed_up() { eventually yes has_revision "$(revision)"; }
+field() { kubectl -n shop get "$1" -o "jsonpath={$2}"; }
+export HOME=$PWD KUBECONFIG=$PWD/binnacle-data/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:2379
+export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
+
+step "an S3 server"
+export AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=only-for-this-test AWS_ENDPOINT_URL=http://127.0.0.1:8333
+mkdir s3
+weed server -dir=s3 -ip=127.0.0.1 -s3 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.minFreeSpace=0 >weed.log 2>&1 &
+s3() { curl -sw '%{http_code}\n' --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" "$@"; }
+eventually '200$|BucketAlready' s3 -X PUT "$AWS_ENDPOINT_URL/backups"
+
+step "a control plane that backs up to it"
+openssl rand -base64 32 >backup.key
+source=(s3://backups/prod --key-file backup.key)
+binnacle up --nodes 2 --encrypt-secrets --status-page off --backup-to s3://backups/prod --backup-key-file backup.key >up.log 2>&1 &
+up=$!
+eventually 'Ctrl-C stops' cat up.log
+backed_up
+kubectl create namespace shop
+eventually default kubectl -n shop get serviceaccount default -o name
+kubectl -n shop patch serviceaccount default -p '{"imagePullSecrets": [{"name": "registry"}]}'
+kubectl -n shop create deployment web --image=registry.example/web:1 --replicas=2
+kubectl -n shop rollout status deployment web --timeout=180s
+kubectl -n shop set image deployment/web web=registry.example/web:2
+kubectl -n shop rollout status deployment web --timeout=180s
+kubectl -n shop expose deployment web --port=80
+kubectl -n shop create secret generic password --from-literal=word=hunter2
+kubectl -n shop create job once --image=registry.example/once
+kubectl -n shop wait --for=condition=Complete job/once --timeout=180s
+settings() { kubectl -n shop create configmap settings --from-literal="color=$1" --dry-run=client -o yaml | kubectl apply --server-side -f -; }
+settings red
+address=$(field service/web .spec.clusterIP)
+kubectl create serviceaccount jiang
+token=$(kubectl create token jiang)
+kubectl config view --raw >jiang.kubeconfig
+kubectl --kubeconfig jiang.kubeconfig config set-credentials jiang --token "$token"
+kubectl --kubeconfig jiang.kubeconfig config set-context --current --user jiang
+cp binnacle-data/admin.kubeconfig old.kubeconfig
+
+step "history, behind a compaction"
+backed_up
+binnacle ctl compact "$(revision)" --physical
+says 'changed by kubectl-set$' binnacle history deploy web -n shop --limit 100
+printed '^- +image: registry.example/web:1$'
+printed 'Z\): created by kubectl-create$'
+says 'word: aHVudGVyMg==' binnacle history secret/password -n shop
+says 'k8s:enc:secretbox' binnacle history key /registry/secrets/shop/password
+refuses 'no change of cm never is known' binnacle history cm never
+
+step "the right to read the past"
+jiang() { binnacle "$@" -n shop --kubeconfig jiang.kubeconfig; }
+kubectl -n shop create rolebinding view --clusterrole view --serviceaccount default:jiang
+refuses 'cannot get resource "configmaps/history"' jiang history configmap settings
+kubectl -n shop create role history --verb get --resource configmaps/history,secrets/history
+kubectl -n shop create rolebinding history --role history --serviceaccount default:jiang
+eventually 'color: red' jiang history configmap settings
+refuses 'cannot get resource "secrets"' jiang history secret password
+refuses 'cannot list resource "secrets"' jiang undelete secrets --since 1h --dry-run
+kubectl -n shop delete configmap settings
+refuses 'cannot create resource "configmaps"' jiang undelete configmap settings
+says '1 came back' binnacle undelete configmaps set --prefix --since 1h -n shop
+refuses 'configmap shop/settings exists' binnacle undelete configmap settings -n shop
+
+step "undelete a Deployment with its ReplicaSets"
+kubectl -n shop delete deployment web --cascade=foreground
+says '3 would come back' binnacle undelete deployment web -n shop --dry-run
+refuses NotFound kubectl -n shop get deployment web
+says '3 came back' binnacle undelete deployment web -n shop
+kubectl -n shop rollout status deployment web --timeout=180s
+uid=$(field deployment/web .metadata.uid)
+eventually "^$uid $uid\$" field replicasets '.items[*].metadata.ownerReferences[*].uid'
+
+step "undelete a namespace"
+backed_up
+before=$(date -u +%FT%T.%3NZ)
+kubectl delete namespace shop --timeout=180s
+backed_up
+binnacle ctl compact "$(revision)" --physical
+says 'would come back' binnacle undelete namespace shop --dry-run
+refuses NotFound kubectl get namespace shop
+says 'jobs \(1\): left out, because they had finished' binnacle undelete namespace shop
+kubectl -n shop rollout status deployment web --timeout=180s
+says "^$address\$" field service/web .spec.clusterIP
+says aHVudGVyMg== field secret/password .data.word
+says registry field serviceaccount/default .imagePullSecrets
+says 'serverside-applied' settings blue
+eventually 'color: blue' jiang history configmap settings
+
+step "doctor, verify, and the loss of the machine"
+eventually 'ok +m1: the last backup is [0-9]+ s old' binnacle doctor
+kill -9 "$up"
+wait "$up" || true
+rm -r binnacle-data
+says 'restored revision .* on trial' binnacle backup verify "${source[@]}"
+refuses 'SignatureDoesNotMatch' env AWS_SECRET_ACCESS_KEY=wrong binnacle backup list "${source[@]}"
+says 'goes on at revision 1000000' binnacle backup restore "${source[@]}" --time "$before" --dir restored
+refuses 'is not empty' binnacle backup restore "${source[@]}" --dir restored
+binnacle up --dir restored --status-page off >restored.log 2>&1 &
+eventually 'Ctrl-C stops' cat restored.log
+export KUBECONFIG=old.kubeconfig
+says "^$uid\$" field deployment/web .metadata.uid
+says aHVudGVyMg== field secret/password .data.word
+says settings kubectl --kubeconfig jiang.kubeconfig -n shop get configmaps
+says '"code":410' kubectl get --raw '/api/v1/pods?watch=1&resourceVersion=5'
+
+step "a plain snapshot has no keys, and up says so"
+binnacle ctl snapshot save plain.db >/dev/null
+binnacle store restore plain.db --data-dir plain
+binnacle up --dir plain --api 0 --store 0 --peer 0 --status-page off >plain.log 2>&1 &
+eventually 'gets a new CA' cat plain.log
+
+step "three members of local-cluster"
+binnacle local-cluster --backup-to folder --status-page off --api-ports 7001,7002,7003 --store-ports 7011,7012,7013 \
+  --peer-ports 7021,7022,7023 >cluster.log 2>&1 &
+cluster=$!
+eventually 'Ctrl-C stops' cat cluster.log
+export KUBECONFIG=binnacle-cluster/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:7011
+eventually 'the last backup is' binnacle doctor
+kubectl create configmap last-words
+backed_up
+kill "$cluster"
+wait "$cluster"
+says 'Start it' binnacle backup restore folder --dir single
+binnacle up --dir single --api 7001 --store 0 --peer 0 --status-page off >single.log 2>&1 &
+eventually configmap/last-words kubectl get configmap last-words -o name
+step "all of it works"
