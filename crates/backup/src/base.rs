@@ -6,9 +6,9 @@ use mvcc::{Saved, SavedRecord};
 use replica::Frozen;
 
 use crate::clock::now_ms;
-use crate::continuous::{Shared, Written};
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
+use crate::shared::{Shared, Written};
 use crate::target::blocking;
 use crate::{Archive, Change, Error};
 
@@ -31,7 +31,7 @@ pub(crate) async fn write(shared: &Shared, Written { archive, segment, .. }: &Wr
     tracing::info!(
         backup = archive.id,
         revision = head.revision,
-        head.size_bytes,
+        size_bytes = head.size_bytes,
         "wrote a base of the backup"
     );
     Ok(())

@@ -16,12 +16,14 @@ mod file;
 mod key;
 mod messages;
 mod s3;
+mod settings;
 mod target;
 
 // Writing them.
 mod base;
 mod clock;
 mod continuous;
+mod shared;
 mod upkeep;
 mod writer;
 
@@ -31,11 +33,13 @@ mod restore;
 mod survey;
 
 pub use archive::Archive;
-pub use continuous::{Backup, Settings, Status};
+pub use continuous::Backup;
 pub use error::Error;
 pub use history::{Answer, History, Query};
 pub use key::Key;
 pub use messages::{Change, Files, Moment};
 pub use restore::{Point, Progress, Wanted};
+pub use settings::Settings;
+pub use shared::Status;
 pub use survey::Survey;
 pub use target::Target;

@@ -13,9 +13,9 @@ use tracing::error;
 
 use crate::archive::{BaseFile, READ_AHEAD, Segment, split_covered};
 use crate::clock::now_ms;
-use crate::continuous::{Shared, Written};
 use crate::file::Packing;
 use crate::messages::{Body, Head};
+use crate::shared::{Shared, Written};
 use crate::{Archive, Error, base};
 
 const PERIOD: Duration = Duration::from_secs(60);

@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use crate::clock::now_ms;
-use crate::continuous::{Shared, Written};
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
+use crate::shared::{Shared, Written};
 use crate::{Archive, Change, Error, Files, Moment};
 
 const PERIOD: Duration = Duration::from_secs(1);

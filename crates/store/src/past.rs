@@ -1,6 +1,6 @@
 //! The member's past: the flags of its continuous backup, and the call `binnacle.History/Read`, which etcd lacks.
 //!
-//! Not here: the backup and the search themselves (crate `backup`).
+//! Not here: answering that call (services/history.rs), the backup and the search themselves (crate `backup`).
 
 use std::{path::Path, sync::Arc};
 
@@ -8,14 +8,10 @@ use backup::{Answer, Backup, History, Key, Query, Settings, Target};
 use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
 use replica::Handle;
-use tonic::{Request, Response, Status, body::Body};
+use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use crate::{
-    ConfigError, Flags,
-    context::{Context, Learner},
-    gate,
-};
+use crate::{ConfigError, Flags};
 
 pub(crate) const READ_PATH: &str = "/binnacle.History/Read";
 
@@ -61,26 +57,6 @@ pub fn read(
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         client.unary(query, PathAndQuery::from_static(READ_PATH), ProstCodec::default()).await
     })
-}
-
-/// Answers `read`. The past has what was deleted on purpose, and what a user could not read then; so it is for root.
-pub(crate) async fn serve(context: &Arc<Context>, request: http::Request<Body>) -> http::Response<Body> {
-    let context = context.clone();
-    let answer = move |request: Request<Query>| -> BoxFuture<'static, Result<Response<Answer>, Status>> {
-        let context = context.clone();
-        Box::pin(async move {
-            let credentials = context.precheck(&request, Learner::Refuses)?;
-            context.barrier().await?;
-            context.gate.authorize(&context.caller(&credentials)?, gate::Maintenance)?;
-            context.past.history.read(request.into_inner()).await.map(Response::new).map_err(|error| {
-                match error {
-                    backup::Error::TooLarge(_) => Status::resource_exhausted(error.to_string()),
-                    _ => Status::unavailable(error.to_string()),
-                }
-            })
-        })
-    };
-    tonic::server::Grpc::new(ProstCodec::default()).unary(tower::service_fn(answer), request).await
 }
 
 /// `None` without `--backup-to`.

@@ -3,6 +3,7 @@
 //! There are no interceptors or layers around a call. Not here: sockets (serve.rs).
 
 mod frequent;
+mod history;
 mod span;
 
 use std::{
@@ -259,7 +260,7 @@ impl Services {
             Some("v3electionpb.Election") => self.election.clone().call(request).await,
             Some("grpc.health.v1.Health") => self.health.clone().call(request).await,
             Some(_) if request.uri().path() == past::READ_PATH => {
-                Ok(past::serve(&self.context, request).await)
+                Ok(history::serve(&self.context, request).await)
             }
             Some(other) => Ok(Status::unimplemented(format!("unknown service {other}")).into_http()),
             None => Ok(Status::unimplemented("malformed method name").into_http()),
