@@ -339,8 +339,10 @@ impl TestCluster {
 
     /// Decodes a write strictly. Fields that it leaves as they are come from the test, and are skipped.
     fn check_fields(&self, action: &Action) {
-        let (Action::Create { kind, object, .. } | Action::Update { kind, object, .. }) = action else {
-            return;
+        let (kind, object) = match action {
+            Action::Create { kind, object, .. } => (kind, &**object),
+            Action::Update { kind, object, .. } => (kind, object),
+            _ => return,
         };
         let old = self.cache.get_json(*kind, &Key::of(object)).map_or(&Value::Null, |old| &**old);
         let unknown = apimachinery::json::prune_changed(
@@ -355,7 +357,7 @@ impl TestCluster {
     fn execute(&mut self, action: Action) -> Result<(), Failure> {
         match action {
             Action::Create { kind, object, report } => {
-                let created = self.create(kind, object)?;
+                let created = self.create(kind, Value::clone(&object))?;
                 if let Some(report) = report {
                     let text = report.done.1.replace("{}", meta::of(&created).name());
                     self.events.push(format!("{}: {text}", report.done.0));

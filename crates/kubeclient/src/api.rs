@@ -273,12 +273,24 @@ impl Api {
         options: &DeleteOptions,
         list: &ListOptions,
     ) -> Result<Value, Error> {
+        self.client.json(self.collection_deletion(options, list)?).await
+    }
+
+    /// Like `delete_collection`, but does not decode the response, which has every deleted object.
+    pub async fn delete_collection_unread(
+        &self,
+        options: &DeleteOptions,
+        list: &ListOptions,
+    ) -> Result<(), Error> {
+        self.client.unread(self.collection_deletion(options, list)?).await
+    }
+
+    fn collection_deletion(&self, options: &DeleteOptions, list: &ListOptions) -> Result<Call, Error> {
         let query = [
             ("labelSelector", list.label_selector.as_str()),
             ("fieldSelector", list.field_selector.as_str()),
         ];
-        let body = options.to_value();
-        self.client.json(self.call(Method::DELETE, None, "", &query, json_body(&body))?).await
+        self.call(Method::DELETE, None, "", &query, json_body(&options.to_value()))
     }
 
     /// Opens a watch; returns once the server has accepted it.

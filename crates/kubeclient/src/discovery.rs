@@ -3,6 +3,8 @@
 //! Works with every server version. A group whose documents cannot be read (an aggregated API that is down) is left
 //! out, and the result is marked as incomplete.
 
+use std::collections::HashSet;
+
 use apimachinery::views::View;
 use apimachinery::views::metav1::{APIGroupList, APIResourceList};
 use futures_util::{StreamExt, stream};
@@ -94,19 +96,22 @@ impl Client {
 impl Served {
     /// Call it in the order in which the group prefers its versions.
     fn add(&mut self, group: &str, version: &str, document: APIResourceList<'_>) {
+        // The versions of a group are added one after the other.
+        let first = self.resources.iter().rposition(|known| known.group != group).map_or(0, |last| last + 1);
+        let earlier: HashSet<String> =
+            self.resources[first..].iter().map(|known| known.plural.clone()).collect();
         for row in document.resources() {
             let plural = row.name();
             if plural.contains('/') {
                 continue;
             }
-            let known = self.resources.iter().any(|known| known.group == group && known.plural == plural);
             self.resources.push(ApiResource {
                 group: group.to_owned(),
                 version: version.to_owned(),
                 kind: row.kind().to_owned(),
                 plural: plural.to_owned(),
                 namespaced: row.namespaced(),
-                preferred: !known,
+                preferred: !earlier.contains(plural),
                 verbs: row.verbs().iter().map(str::to_owned).collect(),
             });
         }

@@ -1,7 +1,7 @@
 //! The caches of all watched objects, with indexes by controlling owner, node, label, Service and volume.
 //!
 //! Invariants: no I/O; only the engine's task changes them. Objects are stored as text, which is shared with the
-//! informers. They are decoded when a plan first reads them, and the decoded form is dropped some time after the last
+//! informers. The decoded form of a changed object, or of one that a plan reads, is dropped some time after the last
 //! use.
 //! Not here: receiving events (engine/informers.rs).
 
@@ -25,7 +25,7 @@ use crate::pods::PodExt;
 /// Below this text size, decoded objects are kept even if no plan uses them.
 const RESTING_BYTES_MAX: usize = 256 << 10;
 /// Above this text size, decoded objects are dropped even if they are in use.
-const TREES_BYTES_MAX: usize = 16 << 20;
+const TREES_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
 pub struct Cache {
@@ -37,13 +37,15 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct Store {
     /// By namespace and name.
-    objects: BTreeMap<String, BTreeMap<String, Entry>>,
-    index: HashMap<String, BTreeSet<Key>>,
+    objects: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Entry>>,
+    /// Shares its names with `objects`, and its terms with the entries.
+    index: HashMap<Arc<str>, BTreeSet<Key>>,
     /// All changes up to this resource version have arrived.
     revision: u64,
     synced: bool,
     /// Text size of the decoded objects.
     trees_bytes: AtomicUsize,
+    reads: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,9 @@ struct Entry {
     tree: OnceLock<Arc<Value>>,
     /// Used since decoded objects were last dropped.
     was_used: AtomicBool,
+    is_controlled: bool,
+    is_terminating: bool,
+    terms: Box<[Arc<str>]>,
     /// When this version arrived.
     seen_ms: u64,
 }
@@ -89,31 +94,44 @@ impl Cache {
 
     pub fn apply(&mut self, kind: Kind, text: ObjectText, seen_ms: u64) {
         let object = text.tree();
-        let store = self.store_mut(kind);
-        let key = Key::of(&object);
-        let names = store.objects.entry(key.namespace.to_string()).or_default();
-        let entry = Entry { text, tree: OnceLock::new(), was_used: AtomicBool::new(false), seen_ms };
-        let old = names.insert(key.name.to_string(), entry);
-        let before = old.map(|old| terms(kind, &store.removed(old))).unwrap_or_default();
-        let after = terms(kind, &object);
-        if before != after {
-            store.unindex(before, &key);
-            for term in after {
-                store.index.entry(term).or_default().insert(key.clone());
-            }
+        self.apply_decoded(kind, text, &object, seen_ms);
+    }
+
+    pub(crate) fn apply_decoded(&mut self, kind: Kind, text: ObjectText, object: &Arc<Value>, seen_ms: u64) {
+        let (store, meta) = (self.store_mut(kind), meta::of(object));
+        let key = store.key(meta.namespace(), meta.name());
+        let mut known = store.take(&key).map(|old| old.terms).unwrap_or_default();
+        let wanted = terms(kind, object);
+        if !known.iter().map(|term| &**term).eq(&wanted) {
+            store.unindex(&known, &key);
+            known = wanted.into_iter().map(|term| store.add_to_index(&term, &key)).collect();
         }
+        let entry = Entry {
+            // A plan is likely to read what has just changed.
+            tree: if store.synced { object.clone().into() } else { OnceLock::new() },
+            was_used: AtomicBool::new(store.synced),
+            is_controlled: meta.controller().is_some(),
+            is_terminating: meta.deletion_timestamp().is_some(),
+            terms: known,
+            text,
+            seen_ms,
+        };
+        *store.trees_bytes.get_mut() += entry.tree_bytes();
+        store.objects.entry(key.namespace).or_default().insert(key.name, entry);
     }
 
     pub fn remove(&mut self, kind: Kind, object: &Value) {
-        let store = self.store_mut(kind);
-        let key = Key::of(object);
-        let Some(names) = store.objects.get_mut(&*key.namespace) else { return };
-        let Some(old) = names.remove(&*key.name) else { return };
-        if names.is_empty() {
-            store.objects.remove(&*key.namespace);
+        let (store, key) = (self.store_mut(kind), Key::of(object));
+        let Some(old) = store.take(&key) else { return };
+        if store.objects.get(&key.namespace).is_some_and(BTreeMap::is_empty) {
+            store.objects.remove(&key.namespace);
         }
-        let old = store.removed(old);
-        store.unindex(terms(kind, &old), &key);
+        store.unindex(&old.terms, &key);
+    }
+
+    /// How often an object was read. It wraps around.
+    pub(crate) fn reads(&self) -> usize {
+        self.stores.iter().fold(0, |sum, store| sum.wrapping_add(store.reads.load(Ordering::Relaxed)))
     }
 
     /// Text size of the decoded objects.
@@ -131,16 +149,22 @@ impl Cache {
         self.trees_bytes() > TREES_BYTES_MAX
     }
 
-    /// Drops decoded objects that no plan has used since the last call, or all if there are too many.
+    /// Drops decoded objects that were not used since the last call, and all if that leaves too many.
     pub(crate) fn drop_trees(&mut self) {
-        let all = self.has_too_many_trees();
+        self.drop_unused_trees();
+        if self.trees_bytes() > TREES_BYTES_MAX / 4 * 3 {
+            self.drop_unused_trees();
+        }
+    }
+
+    fn drop_unused_trees(&mut self) {
         for store in self.stores.iter_mut().filter(|store| store.trees_bytes.load(Ordering::Relaxed) > 0) {
             let mut left = 0;
             for entry in store.objects.values_mut().flat_map(BTreeMap::values_mut) {
                 if entry.tree.get().is_none() {
                     continue;
                 }
-                match std::mem::take(entry.was_used.get_mut()) && !all {
+                match std::mem::take(entry.was_used.get_mut()) {
                     true => left += entry.text.size_bytes(),
                     false => drop(entry.tree.take()),
                 }
@@ -195,6 +219,17 @@ impl Cache {
         cached.map_or_else(|| Arc::new(object.to_json()), Arc::clone)
     }
 
+    /// Does not decode the object.
+    pub fn contains(&self, kind: Kind, namespace: &str, name: &str) -> bool {
+        self.store(kind).entry(namespace, name).is_some()
+    }
+
+    /// Whether the namespace has objects of the kind, and all of them are being deleted. Decodes none.
+    pub fn has_only_terminating(&self, kind: Kind, namespace: &str) -> bool {
+        let names = self.store(kind).objects.get(namespace);
+        names.is_some_and(|names| names.values().all(|entry| entry.is_terminating))
+    }
+
     /// The time at which the current version of an object arrived, on the clock of `Now::ms`.
     pub fn seen_ms(&self, kind: Kind, namespace: &str, name: &str) -> Option<u64> {
         self.store(kind).entry(namespace, name).map(|entry| entry.seen_ms)
@@ -207,6 +242,13 @@ impl Cache {
 
     pub fn all<'a, T: Object<'a>>(&'a self) -> impl Iterator<Item = T> {
         self.all_json(T::KIND).map(view)
+    }
+
+    /// Decodes no object.
+    pub fn keys(&self, kind: Kind) -> impl Iterator<Item = Key> {
+        self.store(kind).objects.iter().flat_map(|(namespace, names)| {
+            names.keys().map(|name| Key { namespace: namespace.clone(), name: name.clone() })
+        })
     }
 
     pub fn count(&self, kind: Kind) -> usize {
@@ -223,7 +265,8 @@ impl Cache {
     }
 
     fn indexed<'a, T: Object<'a>>(&'a self, term: &str) -> impl Iterator<Item = T> + use<'a, T> {
-        self.store(T::KIND).indexed(term).map(view)
+        let store = self.store(T::KIND);
+        store.indexed(term).map(|entry| view(store.tree(entry)))
     }
 
     /// Objects that the object with this uid controls. A reference from another namespace is invalid.
@@ -282,16 +325,40 @@ impl Cache {
 
     /// Pods of a namespace that a selector matches.
     pub fn pods_matching<'a>(&'a self, namespace: &str, selector: &LabelSelector) -> Vec<Pod<'a>> {
+        self.matching(namespace, selector, |_| true)
+    }
+
+    /// Objects of a namespace that a selector matches and nobody controls.
+    pub fn orphans_matching<'a, T: Object<'a>>(
+        &'a self,
+        namespace: &str,
+        selector: &LabelSelector,
+    ) -> Vec<T> {
+        self.matching(namespace, selector, |entry| !entry.is_controlled)
+    }
+
+    fn matching<'a, T: Object<'a>>(
+        &'a self,
+        namespace: &str,
+        selector: &LabelSelector,
+        is_wanted: impl Fn(&&Entry) -> bool,
+    ) -> Vec<T> {
+        let store = self.store(T::KIND);
         let is_exact = |operator| matches!(operator, Operator::Equals | Operator::DoubleEquals);
-        let exact = selector.requirements().iter().find(|requirement| is_exact(requirement.operator()));
-        let matches = |pod: &Pod| selector.matches_object(pod.json());
-        match exact {
-            Some(exact) => {
-                let value = exact.values().first().map_or("", String::as_str);
-                self.indexed(&label_term(namespace, exact.key(), value)).filter(matches).collect()
-            }
-            None => self.in_namespace(namespace).filter(matches).collect(),
-        }
+        // Only the labels of pods are indexed. The rarest one leaves the fewest pods to check.
+        let exact =
+            selector.requirements().iter().filter(|one| T::KIND == Kind::Pod && is_exact(one.operator()));
+        let rarest = exact
+            .map(|exact| {
+                label_term(namespace, exact.key(), exact.values().first().map_or("", String::as_str))
+            })
+            .min_by_key(|term| store.index.get(term.as_str()).map_or(0, BTreeSet::len));
+        let entries: Vec<&Entry> = match rarest {
+            Some(term) => store.indexed(&term).collect(),
+            None => store.objects.get(namespace).into_iter().flat_map(BTreeMap::values).collect(),
+        };
+        let trees = entries.into_iter().filter(is_wanted).map(|entry| store.tree(entry));
+        trees.filter(|object| selector.matches_object(object)).map(view).collect()
     }
 
     /// Pods that have ended.
@@ -317,39 +384,58 @@ impl Store {
         self.objects.get(namespace)?.get(name)
     }
 
-    fn indexed<'a>(&'a self, term: &str) -> impl Iterator<Item = &'a Arc<Value>> + use<'a> {
+    fn indexed<'a>(&'a self, term: &str) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let keys = self.index.get(term).into_iter().flatten();
-        keys.filter_map(|key| self.entry(&key.namespace, &key.name)).map(|entry| self.tree(entry))
+        keys.filter_map(|key| self.entry(&key.namespace, &key.name))
     }
 
     fn tree<'a>(&self, entry: &'a Entry) -> &'a Arc<Value> {
         entry.was_used.store(true, Ordering::Relaxed);
+        self.reads.fetch_add(1, Ordering::Relaxed);
         entry.tree.get_or_init(|| {
             self.trees_bytes.fetch_add(entry.text.size_bytes(), Ordering::Relaxed);
             entry.text.tree()
         })
     }
 
-    /// The removed object.
-    fn removed(&mut self, entry: Entry) -> Arc<Value> {
-        match entry.tree.into_inner() {
-            Some(tree) => {
-                *self.trees_bytes.get_mut() -= entry.text.size_bytes();
-                tree
-            }
-            None => entry.text.tree(),
-        }
+    /// Shares the texts that the store has already.
+    fn key(&self, namespace: &str, name: &str) -> Key {
+        let Some((namespace, names)) = self.objects.get_key_value(namespace) else {
+            return Key::new(namespace, name);
+        };
+        let name = names.get_key_value(name).map_or_else(|| name.into(), |(name, _)| name.clone());
+        Key { namespace: namespace.clone(), name }
     }
 
-    fn unindex(&mut self, terms: Vec<String>, key: &Key) {
+    /// Leaves the index as it is.
+    fn take(&mut self, key: &Key) -> Option<Entry> {
+        let entry = self.objects.get_mut(&key.namespace)?.remove(&key.name)?;
+        *self.trees_bytes.get_mut() -= entry.tree_bytes();
+        Some(entry)
+    }
+
+    /// Returns the index's own text of the term.
+    fn add_to_index(&mut self, term: &str, key: &Key) -> Arc<str> {
+        let term = self.index.get_key_value(term).map_or_else(|| term.into(), |(term, _)| Arc::clone(term));
+        self.index.entry(term.clone()).or_default().insert(key.clone());
+        term
+    }
+
+    fn unindex(&mut self, terms: &[Arc<str>], key: &Key) {
         for term in terms {
-            if let Some(keys) = self.index.get_mut(&term) {
+            if let Some(keys) = self.index.get_mut(term) {
                 keys.remove(key);
                 if keys.is_empty() {
-                    self.index.remove(&term);
+                    self.index.remove(term);
                 }
             }
         }
+    }
+}
+
+impl Entry {
+    fn tree_bytes(&self) -> usize {
+        self.tree.get().map_or(0, |_| self.text.size_bytes())
     }
 }
 
@@ -432,6 +518,8 @@ mod tests {
         assert_eq!(names(cache.pods_matching("d", &LabelSelector::parse("app!=web").unwrap())), "a");
         assert_eq!(names(cache.controlled_by("d", "o1")), "a");
         assert_eq!(names(cache.controlled_by("other", "o1")), "");
+        let reads = cache.reads();
+        assert_eq!((names(cache.orphans_matching("d", &web)), cache.reads()), (String::new(), reads));
         cache.remove(Kind::Pod, &pod("a", "n2", "db", "o1", 4).tree());
         assert_eq!(names(cache.pods_on("n2")), "");
         assert_eq!(names(cache.all()), "b");

@@ -8,6 +8,7 @@
 mod execute;
 mod failures;
 mod informers;
+mod pace;
 mod queue;
 
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use self::execute::{Executor, Outcome, REQUESTS_MAX};
+use self::execute::{Executor, LARGE_PLANS_MAX, Outcome, REQUESTS_MAX};
 use self::failures::{FailureLog, catch_panic, panicked};
 use self::informers::{Event, Informers, Source, Wake};
 use self::queue::{Queue, Task};
@@ -57,7 +58,12 @@ pub fn run(
     let all_resources = controllers.iter().any(|controller| controller.watches_all_resources());
     let informers = Informers::new(client, &kinds, all_resources, term.ended().clone());
     let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
-    let executor = |access| Executor { access, term: term.clone(), permits: permits.clone() };
+    let executor = |access| Executor {
+        access,
+        term: term.clone(),
+        permits: permits.clone(),
+        large_plans: Arc::new(Semaphore::new(LARGE_PLANS_MAX)),
+    };
     let engine = Engine {
         queue: Queue::new(controllers.len()),
         executors: accesses.into_iter().map(executor).collect(),
@@ -92,8 +98,7 @@ impl Engine {
         loop {
             self.take_keys(&informers);
             self.drop_trees();
-            let began_ms = self.now().ms;
-            self.queue.advance(began_ms);
+            self.queue.advance(self.now().ms);
             self.release();
             if self.begin_plans() {
                 // More events are available: process those that have arrived, and let other tasks run.
@@ -107,9 +112,8 @@ impl Engine {
                 }
                 continue;
             }
-            // After the plans, because they may set timers. A pause that has ended since `began_ms` is due too.
-            let due =
-                self.queue.next_due_ms(began_ms).map(|due_ms| self.started + Duration::from_millis(due_ms));
+            // After the plans, because they may set timers.
+            let due = self.queue.next_due_ms().map(|due_ms| self.started + Duration::from_millis(due_ms));
             let timer = async {
                 match due {
                     Some(due) => tokio::time::sleep_until(due).await,
@@ -120,7 +124,10 @@ impl Engine {
                 biased;
                 () = ended.cancelled() => break,
                 Some(finished) = self.running.join_next() => match finished {
-                    Ok((task, outcome)) => self.finish(task, outcome),
+                    Ok((task, outcome)) => {
+                        self.finish(task, outcome);
+                        self.apply_ready_events(&mut informers, None);
+                    }
                     Err(error) => warn!(%error, "the task that executes a plan failed"),
                 },
                 wake = informers.next() => match wake {
@@ -170,13 +177,11 @@ impl Engine {
                 None => break,
             }
         }
-        self.release();
     }
 
     /// Marks keys as ready whose writes have arrived.
     fn release(&mut self) {
-        let (cache, now_ms) = (&self.cache, self.now().ms);
-        self.queue.release(now_ms, |wait| cache.has(wait));
+        self.queue.release(|wait| self.cache.has(wait));
     }
 
     fn apply_event(&mut self, source: &Source, event: InformerEvent) {
@@ -203,7 +208,7 @@ impl Engine {
         }
         let Some(kind) = source.kind else { return };
         match text {
-            Some(text) => self.cache.apply(kind, text, now_ms),
+            Some(text) => self.cache.apply_decoded(kind, text, latest, now_ms),
             None => self.cache.remove(kind, latest),
         }
         let change = Change { kind, old: old.as_deref(), new: new.as_deref(), at_ms: now_ms };
@@ -245,7 +250,10 @@ impl Engine {
             }
             let now = self.now();
             let context = Context { cache, now, failure: failure.as_ref() };
-            let plan = match catch_panic(|| controllers[task.controller].plan(&context, &task.key)) {
+            let reads_before = cache.reads();
+            let plan = catch_panic(|| controllers[task.controller].plan(&context, &task.key));
+            self.queue.planned(&task, cache.reads().wrapping_sub(reads_before), now.ms);
+            let plan = match plan {
                 Ok(plan) => plan,
                 Err(failure) => {
                     self.finish(task, Outcome { failure: Some(failure), ..Outcome::default() });

@@ -128,7 +128,7 @@ pub enum Action {
     /// With `generateName` and without a name, the executor generates the name.
     Create {
         kind: Kind,
-        object: Value,
+        object: Arc<Value>,
         report: Option<Report>,
     },
     /// Replaces the version on which the plan is based.
@@ -220,8 +220,8 @@ impl std::fmt::Debug for Live {
 }
 
 impl Action {
-    pub fn create(kind: Kind, object: Value) -> Action {
-        Action::Create { kind, object, report: None }
+    pub fn create(kind: Kind, object: impl Into<Arc<Value>>) -> Action {
+        Action::Create { kind, object: object.into(), report: None }
     }
 
     pub fn update(kind: Kind, object: Value) -> Action {

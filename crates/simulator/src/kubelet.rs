@@ -1,9 +1,10 @@
 //! Does the work of a kubelet for the pods of each simulated node.
 //!
-//! Invariants: pods are planned per node, so two pods of a node never get the same address. A failed node does not
-//! update its pods. Not here: the status of a pod (pod_status.rs).
+//! Invariants: two pods of a node never get the same address. A failed node does not update its pods. Not here: the
+//! status of a pod (pod_status.rs).
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
 
 use apimachinery::views::corev1::{Node, NodeMut, Pod};
 use reconciler::prelude::*;
@@ -14,10 +15,13 @@ use crate::nodes::{is_running, node_conditions, number};
 use crate::pod_status::{self, Update};
 use crate::rules::AllRules;
 
-/// Keys are nodes.
+/// Keys with a namespace are pods, the others are nodes.
+#[derive(Default)]
 pub(crate) struct Kubelets {
-    pub(crate) count: u32,
-    pub(crate) rules: AllRules,
+    count: u32,
+    rules: AllRules,
+    /// By node and the UID of a pod: its first address, from the plan that chooses it until the pod ends.
+    taken: Mutex<HashMap<String, HashMap<String, String>>>,
 }
 
 impl Controller for Kubelets {
@@ -31,53 +35,89 @@ impl Controller for Kubelets {
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         if change.kind == Kind::SimulatedPods {
-            return self.rules.update(cache, change, keys);
+            self.rules.update(cache, change, keys);
+        } else if let Some(node) = change.of::<Node>() {
+            keys.push(change.key());
+            if node.differs(|node| {
+                (is_running(self.count, node), node.spec().json(), node.status().addresses().json())
+            }) {
+                keys.extend(cache.pods_on(change.meta().name()).map(Pod::key));
+            }
+        } else if let Some(pod) = change.of::<Pod>().filter(|pod| !pod.latest.spec().node_name().is_empty()) {
+            self.note_address(pod.latest, pod.new.is_some_and(|pod| !pod.is_finished()));
+            keys.extend(pod.new.map(Pod::key));
         }
-        let Some(pod) = change.of::<Pod>() else { return keys.push(change.key()) };
-        let nodes = pod.versions().map(|pod| pod.spec().node_name()).filter(|node| !node.is_empty());
-        keys.extend(nodes.map(|node| Key::new("", node)));
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan_node(self.count, &self.rules, context, key)
+        let pod = context.cache.get::<Pod>(&key.namespace, &key.name);
+        let name =
+            if key.namespace.is_empty() { &key.name } else { pod.map_or("", |pod| pod.spec().node_name()) };
+        let Some(node) = context.cache.get::<Node>("", name).filter(|node| is_running(self.count, *node))
+        else {
+            return Plan::default();
+        };
+        match pod {
+            Some(pod) => Addresses::of(node, number(self.count, name))
+                .map(|addresses| self.plan_pod(pod, &addresses, context.now))
+                .unwrap_or_default(),
+            None if node.is_true("Ready") => Plan::default(),
+            // The node is new, or had failed and is available again.
+            None => {
+                let mut ready = node.to_json();
+                NodeMut::of(&mut ready).status().conditions().set_json(json!(node_conditions(context.now)));
+                Action::status(Kind::Node, ready).into()
+            }
+        }
     }
 }
 
-fn plan_node(count: u32, rules: &AllRules, context: &Context<'_>, key: &Key) -> Plan {
-    let mut plan = Plan::default();
-    let Some(node) = context.cache.get::<Node>("", &key.name) else { return plan };
-    if !is_running(count, node) {
-        return plan;
+impl Kubelets {
+    pub(crate) fn new(count: u32) -> Kubelets {
+        Kubelets { count, ..Kubelets::default() }
     }
-    if !node.is_true("Ready") {
-        // The node is new, or had failed and is available again.
-        let mut ready = node.to_json();
-        NodeMut::of(&mut ready).status().conditions().set_json(json!(node_conditions(context.now)));
-        plan.push(Action::status(Kind::Node, ready));
-    }
-    let Some(addresses) = Addresses::of(node, number(count, &key.name)) else { return plan };
-    let pods: Vec<_> = context.cache.pods_on(&key.name).collect();
-    let running = pods.iter().filter(|pod| !pod.is_finished());
-    let mut taken: BTreeSet<String> = running.map(|pod| pod.status().pod_ip().to_owned()).collect();
-    for pod in pods {
+
+    fn plan_pod(&self, pod: Pod<'_>, addresses: &Addresses, now: Now) -> Plan {
         let pod_ips = match pod.status().pod_ip() {
-            "" if !pod.is_finished() => {
-                addresses.for_pod(|address| taken.contains(address)).unwrap_or_else(|| addresses.own.clone())
-            }
+            "" if !pod.is_finished() => self.take_address(pod, addresses),
             _ => pod.status().pod_ips().iter().map(|known| known.ip().to_owned()).collect(),
         };
-        let step = pod_status::next(Pod::of(&rules.apply(pod)), &addresses.own, &pod_ips, context.now);
+        let step = pod_status::next(Pod::of(&self.rules.apply(pod)), &addresses.own, &pod_ips, now);
+        let mut plan = Plan::default();
         if let Some(seconds) = step.wake_s {
             plan.wake_in_s(seconds);
         }
         match step.update {
             Update::None => {}
-            Update::Status(status) => {
-                taken.extend(pod_ips);
-                plan.set_status(pod, status);
-            }
+            Update::Status(status) => plan.set_status(pod, status),
             Update::Gone => plan.push(Action::force_delete(pod)),
         }
+        plan
     }
-    plan
+
+    /// A pod that asks again gets the same answer, because an earlier write may have succeeded.
+    fn take_address(&self, pod: Pod<'_>, addresses: &Addresses) -> Vec<String> {
+        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let (taken, uid) = (taken.entry(pod.spec().node_name().to_owned()).or_default(), pod.meta().uid());
+        let free = addresses.for_pod(|address| match taken.get(uid) {
+            Some(own) => own != address,
+            None => taken.values().any(|known| known == address),
+        });
+        let Some(free) = free else { return addresses.own.clone() };
+        taken.extend(free.first().map(|first| (uid.to_owned(), first.clone())));
+        free
+    }
+
+    fn note_address(&mut self, pod: Pod<'_>, is_in_use: bool) {
+        let nodes = self.taken.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let (node, uid, address) = (pod.spec().node_name(), pod.meta().uid(), pod.status().pod_ip());
+        if is_in_use && !address.is_empty() {
+            nodes.entry(node.to_owned()).or_default().insert(uid.to_owned(), address.to_owned());
+        } else if !is_in_use && let Some(taken) = nodes.get_mut(node) {
+            taken.remove(uid);
+            if taken.is_empty() {
+                nodes.remove(node);
+            }
+        }
+    }
 }

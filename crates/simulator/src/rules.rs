@@ -14,19 +14,15 @@ use rehearsal::pods::{Rules, with_rules};
 pub(crate) struct AllRules(BTreeMap<String, Rules>);
 
 impl AllRules {
-    /// Adds the nodes whose pods may now behave in another way.
-    pub(crate) fn update(&mut self, cache: &Cache, change: &Change<'_>, nodes: &mut Vec<Key>) {
+    /// Adds the pods that may now behave in another way.
+    pub(crate) fn update(&mut self, cache: &Cache, change: &Change<'_>, pods: &mut Vec<Key>) {
         let namespace = change.meta().namespace();
         match change.new {
             Some(config_map) => self.0.insert(namespace.to_owned(), Rules::read(config_map).0),
             None => self.0.remove(namespace),
         };
-        match namespace {
-            rehearsal::pods::FOR_ALL => nodes.extend(cache.all_json(Kind::Node).map(|node| Key::of(node))),
-            _ => nodes.extend(
-                cache.in_namespace(namespace).map(|pod: Pod<'_>| Key::new("", pod.spec().node_name())),
-            ),
-        }
+        let is_meant = |pod: &Key| namespace == rehearsal::pods::FOR_ALL || *pod.namespace == *namespace;
+        pods.extend(cache.keys(Kind::Pod).filter(is_meant));
     }
 
     /// The pod with the annotations that the rules give it.

@@ -13,7 +13,7 @@ use tracing::info;
 use crate::adoption::Adoption;
 use crate::heartbeats::Heartbeats;
 use crate::kubelet::Kubelets;
-use crate::rules::{self, AllRules};
+use crate::rules;
 use crate::{nodes, storage_class};
 
 /// Simulates the nodes `node-1` .. `node-N` until `shutdown`, on one instance at a time, and if there are any, also
@@ -72,7 +72,7 @@ pub fn controllers(count: u16) -> Vec<Box<dyn Controller>> {
 
 fn of_nodes(count: u32) -> Vec<Box<dyn Controller>> {
     vec![
-        Box::new(Kubelets { count, rules: AllRules::default() }),
+        Box::new(Kubelets::new(count)),
         Box::new(Heartbeats::new(count)),
         Box::new(rules::CONTROLLER),
         Box::new(storage_class::CONTROLLER),

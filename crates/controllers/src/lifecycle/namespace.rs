@@ -1,8 +1,8 @@
 //! Deletes the content of terminating namespaces, pods first, and then the namespaces.
 //!
-//! Invariants: the kinds are requested from the API server, so custom kinds are included. The finalizer is removed only
-//! after the lists of all namespaced resources were empty. If objects remain (because of finalizers or graceful
-//! deletion), the conditions name them, and the namespace is checked again after a second. Source of texts: upstream's
+//! Invariants: the finalizer is removed only after the lists of all namespaced resources were empty, by an API
+//! discovery that began after the deletion. If objects remain (because of finalizers or graceful deletion), the
+//! conditions name them, and the namespace is checked again after a second. Source of texts: upstream's
 //! `pkg/controller/namespace/deletion`.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use apimachinery::views::corev1::{Namespace, NamespaceMut, Pod};
 use apimachinery::{Value, meta, time};
-use kubeclient::{Api, ApiResource, Client, DeleteOptions, Error, ListOptions};
+use kubeclient::{Api, ApiResource, Client, DeleteOptions, Error, ListOptions, Served};
 use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
@@ -18,11 +18,14 @@ use tracing::info;
 
 /// Pause before a namespace that is not empty is checked again.
 const RECHECK: Duration = Duration::from_secs(1);
+/// Objects in a page of a list. One pod in its grace period is enough to wait, so pages of pods are short.
+const PAGE_SIZE: u32 = 500;
+const PODS_PAGE_SIZE: u32 = 16;
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "namespace-controller",
-    watches: &[Kind::Namespace],
-    affected: |_, change, keys| keys.push(change.key()),
+    watches: &[Kind::Namespace, Kind::Pod],
+    affected: |_, change, keys| keys.extend((change.kind == Kind::Namespace).then(|| change.key())),
     plan,
 };
 
@@ -31,9 +34,10 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     if namespace.is_none_or(|namespace| namespace.meta().deletion_timestamp().is_none()) {
         return Plan::default();
     }
-    let (name, now) = (key.name.clone(), context.now);
+    let (name, now, served) = (key.name.clone(), context.now, context.cache.served.clone());
+    let pods_are_deleted = context.cache.has_only_terminating(Kind::Pod, &name);
     Action::live("delete the content of a namespace", move |client| async move {
-        match delete_content(&client, &name, now).await? {
+        match delete_content(&client, &name, &served, pods_are_deleted, now).await? {
             true => {
                 info!(namespace = &*name, "deleted the content of a namespace");
                 Ok(After::Change)
@@ -52,12 +56,15 @@ struct RemainingContent {
     finalizers: BTreeMap<String, usize>,
     /// Kinds whose objects could not be deleted, and why.
     failures: Vec<String>,
+    /// Pods end before the objects that they use. Until then the conditions count nothing, as in upstream.
+    has_pods: bool,
 }
 
 impl RemainingContent {
     fn add(&mut self, resource: &ApiResource, objects: &[Value]) {
         if !objects.is_empty() {
-            self.objects.insert(format!("{}.{}", resource.plural, resource.group), objects.len());
+            *self.objects.entry(format!("{}.{}", resource.plural, resource.group)).or_default() +=
+                objects.len();
         }
         for finalizer in objects.iter().flat_map(|object| meta::of(object).finalizers()) {
             *self.finalizers.entry(finalizer.to_owned()).or_default() += 1;
@@ -65,7 +72,7 @@ impl RemainingContent {
     }
 
     fn is_empty(&self) -> bool {
-        self.objects.is_empty() && self.failures.is_empty()
+        !self.has_pods && self.objects.is_empty() && self.failures.is_empty()
     }
 }
 
@@ -74,47 +81,31 @@ fn awaits_deletion(namespace: &Value) -> bool {
     namespace.is_terminating() && !namespace.spec().finalizers().is_empty()
 }
 
-/// Deletes the content; returns `true` when the namespace was released.
-async fn delete_content(client: &Client, name: &str, now: Now) -> Result<bool, Error> {
+/// Deletes the content; returns `true` when the namespace was released. `known` is the last result of API discovery.
+async fn delete_content(
+    client: &Client,
+    name: &str,
+    known: &Served,
+    pods_are_deleted: bool,
+    now: Now,
+) -> Result<bool, Error> {
     // The cache may still show an earlier namespace of this name.
     let namespaces = client.api("", "v1", "namespaces");
     let Some(terminating) = namespaces.get_opt(name).await?.filter(awaits_deletion) else { return Ok(true) };
-    let served = client.served().await?;
     let deleted_s = meta::of(&terminating).deletion_timestamp().and_then(time::parse_s).unwrap_or(now.wall_s);
-    let (pods, others): (Vec<&ApiResource>, Vec<&ApiResource>) = served
-        .resources
-        .iter()
-        .filter(|row| row.namespaced && row.preferred && row.has("delete"))
-        .partition(|row| is_pods(row));
-    let mut remaining = RemainingContent::default();
-    let mut has_pods = false;
-    for row in pods.into_iter().chain(others) {
-        let api = client.api(&row.group, &row.version, &row.plural).namespace(name);
-        let left = match delete_all(&api, row).await {
-            // One kind that fails, for example in its conversion webhook, does not keep the others.
-            Err(error) if error.status().is_some() => {
-                remaining.failures.push(error.to_string());
-                continue;
-            }
-            left => left?,
-        };
-        if !left.is_empty() && !may_remain(&left, row, now.wall_s - deleted_s) {
-            let resource = format!("{}/{}, Resource={}", row.group, row.version, row.plural);
-            remaining
-                .failures
-                .push(format!("unexpected items still remain in namespace: {name} for gvr: {resource}"));
+    let sweep = Sweep { client, namespace: name, age_s: now.wall_s - deleted_s, pods_are_deleted };
+    let (mut remaining, mut served) = (sweep.delete_kinds(known).await?, known);
+    let discovered;
+    if remaining.is_empty() {
+        discovered = client.served().await?;
+        served = &discovered;
+        if discovered.resources != known.resources {
+            remaining = sweep.delete_kinds(served).await?;
         }
-        // Pods end before the objects that they use. Until then the conditions count nothing, as in upstream.
-        has_pods = is_pods(row) && !left.is_empty();
-        if has_pods {
-            break;
-        }
-        remaining.add(row, &left);
     }
-    remaining.failures.sort_unstable();
     let is_same_one = |found: &Value| meta::of(found).uid() == meta::of(&terminating).uid();
     let Some(mut namespace) = namespaces.get_opt(name).await?.filter(is_same_one) else { return Ok(true) };
-    let is_done = !has_pods && remaining.is_empty() && served.complete;
+    let is_done = remaining.is_empty() && served.complete;
     let known = Namespace::of(&namespace).copy_conditions();
     let conditions = deletion_conditions(known, &remaining, &served.failures, now);
     if !Namespace::of(&namespace).conditions().is_same(&json!(conditions)) {
@@ -161,22 +152,91 @@ fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-/// Returns the objects that are left: pods in full, of others the metadata.
-async fn delete_all(api: &Api, resource: &ApiResource) -> Result<Vec<Value>, Error> {
-    let listing = if is_pods(resource) { api.clone() } else { api.metadata_only() };
-    let (first, all) = (ListOptions { limit: 1, ..ListOptions::default() }, ListOptions::default());
-    if if_supported(listing.list(&first).await)?.is_some_and(|list| list.items.is_empty()) {
-        return Ok(Vec::new());
-    }
-    let options = DeleteOptions::background();
-    if !resource.has("deletecollection")
-        || if_supported(api.delete_collection(&options, &all).await)?.is_none()
-    {
-        for object in if_supported(listing.list(&all).await)?.map(|list| list.items).unwrap_or_default() {
-            if_supported(api.delete(meta::of(&object).name(), &options).await)?;
+/// One pass over the content of a namespace.
+struct Sweep<'a> {
+    client: &'a Client,
+    namespace: &'a str,
+    /// Time since the namespace was deleted.
+    age_s: i64,
+    /// All pods are terminating already.
+    pods_are_deleted: bool,
+}
+
+impl Sweep<'_> {
+    async fn delete_kinds(&self, served: &Served) -> Result<RemainingContent, Error> {
+        let (pods, others): (Vec<&ApiResource>, Vec<&ApiResource>) = served
+            .resources
+            .iter()
+            .filter(|row| row.namespaced && row.preferred && row.has("delete"))
+            .partition(|row| is_pods(row));
+        let mut remaining = RemainingContent::default();
+        for row in pods.into_iter().chain(others) {
+            match self.delete_kind(row, &mut remaining).await {
+                // One kind that fails, for example in its conversion webhook, does not keep the others.
+                Err(error) if error.status().is_some() => remaining.failures.push(error.to_string()),
+                result => result?,
+            }
+            if remaining.has_pods {
+                break;
+            }
         }
+        remaining.failures.sort_unstable();
+        Ok(remaining)
     }
-    Ok(if_supported(listing.list(&all).await)?.map(|list| list.items).unwrap_or_default())
+
+    async fn delete_kind(
+        &self,
+        resource: &ApiResource,
+        remaining: &mut RemainingContent,
+    ) -> Result<(), Error> {
+        let api =
+            self.client.api(&resource.group, &resource.version, &resource.plural).namespace(self.namespace);
+        let first = ListOptions { limit: 1, ..ListOptions::default() };
+        if if_supported(api.metadata_only().list(&first).await)?.is_some_and(|list| list.items.is_empty()) {
+            return Ok(());
+        }
+        if !(is_pods(resource) && self.pods_are_deleted) {
+            delete_all(&api, resource).await?;
+        }
+        let (listing, limit) =
+            if is_pods(resource) { (api, PODS_PAGE_SIZE) } else { (api.metadata_only(), PAGE_SIZE) };
+        let mut options = ListOptions { limit, ..ListOptions::default() };
+        let (mut are_left, mut are_expected) = (false, false);
+        while let Some(page) = if_supported(listing.list(&options).await)? {
+            are_left |= !page.items.is_empty();
+            are_expected |= may_remain(&page.items, resource, self.age_s);
+            match is_pods(resource) {
+                true => remaining.has_pods = are_left,
+                false => remaining.add(resource, &page.items),
+            }
+            match page.continue_token {
+                Some(token) if !(is_pods(resource) && are_expected) => options.continue_token = token,
+                _ => break,
+            }
+        }
+        if are_left && !are_expected {
+            let (name, ApiResource { group, version, plural, .. }) = (self.namespace, resource);
+            remaining.failures.push(format!(
+                "unexpected items still remain in namespace: {name} for gvr: {group}/{version}, Resource={plural}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+async fn delete_all(api: &Api, resource: &ApiResource) -> Result<(), Error> {
+    let (options, all) = (DeleteOptions::background(), ListOptions::default());
+    if resource.has("deletecollection")
+        && if_supported(api.delete_collection_unread(&options, &all).await)?.is_some()
+    {
+        return Ok(());
+    }
+    for object in
+        if_supported(api.metadata_only().list(&all).await)?.map(|list| list.items).unwrap_or_default()
+    {
+        if_supported(api.delete(meta::of(&object).name(), &options).await)?;
+    }
+    Ok(())
 }
 
 /// The conditions that name the remaining content.

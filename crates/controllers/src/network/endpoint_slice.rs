@@ -77,7 +77,7 @@ impl EndpointSliceController {
         let (cache, mut plan) = (context.cache, Plan::default());
         let has_node = |pod: &Pod<'_>| {
             service.spec().publish_not_ready_addresses()
-                || cache.get::<Node>("", pod.spec().node_name()).is_some()
+                || cache.contains(Kind::Node, "", pod.spec().node_name())
         };
         let (pods, skipped): (Vec<_>, Vec<_>) =
             endpoints::backends(cache, service, true).into_iter().partition(has_node);

@@ -88,16 +88,20 @@ pub(super) fn services(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) 
             )
         })
     };
-    if change.of().is_some_and(is_relevant) {
-        change.versions().for_each(|pod| services_of(cache, Pod::of(pod), keys));
-    }
+    let Some(pod) = change.of().filter(|pod| is_relevant(*pod)) else { return };
+    // Only a pod with an address is an endpoint.
+    let backends = pod.versions().filter(|pod| !pod.status().pod_ip().is_empty());
+    let versions = if pod.differs(|pod| pod.object_meta().labels().json()) { 2 } else { 1 };
+    backends.take(versions).for_each(|pod| services_of(cache, pod, keys));
 }
 
 pub(super) fn services_of(cache: &Cache, pod: Pod<'_>, keys: &mut Vec<Key>) {
     let services = cache.in_namespace::<Service>(pod.meta().namespace());
-    let selecting =
-        services.filter(|service| selectors::of_map(service.spec().selector()).matches_object(pod.json()));
-    keys.extend(selecting.map(Service::key));
+    let selects = |service: &Service<'_>| {
+        let mut selector = service.spec().selector().iter();
+        selects_pods(*service) && selector.all(|(label, value)| pod.meta().label(label) == Some(value))
+    };
+    keys.extend(services.filter(selects).map(Service::key));
 }
 
 pub(super) fn selects_pods(service: Service<'_>) -> bool {

@@ -3,7 +3,9 @@
 //! Invariants: times are measured by this process; clocks of nodes are never compared. A node without any heartbeat,
 //! neither a Lease nor a heartbeat time in its status, was created by hand and is not changed; kube-controller-manager
 //! would mark it as unknown. Source of rules and texts: upstream's `pkg/controller/nodelifecycle`.
-//! Not here: pods on tainted nodes (taint_eviction.rs).
+//! Not here: the order of evictions (node_lifecycle/zones.rs), pods on tainted nodes (taint_eviction.rs).
+
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,18 +16,12 @@ use reconciler::prelude::*;
 use reconciler::{Versions, conditions};
 use serde_json::json;
 
+use self::zones::Zones;
 use super::pending_events::PendingEvents;
 
 /// Source: upstream's defaults of `--node-monitor-grace-period` and `--node-startup-grace-period`.
 const GRACE_MS: u64 = 50_000;
 const STARTUP_GRACE_MS: u64 = 60_000;
-/// Pauses between nodes whose pods are evicted, normally and if most nodes of a large zone are lost. Source: upstream's
-/// defaults of `--node-eviction-rate`, `--secondary-node-eviction-rate`, `--unhealthy-zone-threshold`,
-/// `--large-cluster-size-threshold`.
-const EVICTION_PAUSE_S: i64 = 10;
-const SLOW_EVICTION_PAUSE_S: i64 = 100;
-const DISRUPTED_PERCENT: usize = 55;
-const LARGE: usize = 50;
 const LEASES: &str = "kube-node-lease";
 /// The label of nodes whose state says nothing about that of their zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
@@ -34,11 +30,6 @@ const SILENT: &str = "NodeStatusUnknown";
 /// Labels, each with the deprecated one that follows it.
 const FOLLOWED_LABELS: [(&str, &str); 2] =
     [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
-/// Region and zone, each with the deprecated label that comes first.
-const ZONE_LABELS: [(&str, &str); 2] = [
-    ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"),
-    ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"),
-];
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
@@ -60,6 +51,7 @@ pub(crate) struct NodeLifecycleController {
     /// Without excluded nodes.
     ready: BTreeSet<Key>,
     lost: BTreeSet<Key>,
+    zones: Zones,
     /// When a node last became ready while none was. All nodes got a new grace period then.
     recovered_ms: u64,
     events: PendingEvents,
@@ -113,8 +105,8 @@ impl Controller for NodeLifecycleController {
             Some(left_ms) => plan.wake_in_ms(left_ms),
         }
         // If no node is ready, the cause is probably here, and no pod is evicted.
-        let may_evict = is_lost(node) && (!self.ready.is_empty() || !context.cache.all().any(is_counted));
-        let taints = taints(&mut plan, context, node, may_evict);
+        let may_evict = is_lost(node) && (!self.ready.is_empty() || !self.zones.counts_a_node());
+        let taints = taints(&mut plan, &self.zones, context.now, node, may_evict);
         plan.actions.extend(updated(node, taints).map(|node| Action::update(Kind::Node, node)));
         plan
     }
@@ -146,6 +138,7 @@ impl NodeLifecycleController {
             self.events
                 .push(key.clone(), event("RegisteredNode", format!("Registered Node {name} in Controller")));
         }
+        self.zones.observe(versions);
         let had_no_ready = self.ready.is_empty();
         let is_ready = versions.new.is_some_and(|node| node.is_true("Ready") && is_counted(node));
         let has_changed = if is_ready { self.ready.insert(key.clone()) } else { self.ready.remove(&key) };
@@ -173,7 +166,7 @@ impl NodeLifecycleController {
     /// `None` if the node never sends heartbeats.
     fn grace_left_ms(&self, context: &Context<'_>, node: Node<'_>) -> Option<u64> {
         let (name, ready) = (node.meta().name(), node.condition("Ready"));
-        let has_lease = context.cache.seen_ms(Kind::Lease, LEASES, name).is_some();
+        let has_lease = context.cache.contains(Kind::Lease, LEASES, name);
         if !has_lease && !ready.is_some_and(|ready| ready.last_heartbeat_time().is_set()) {
             return None;
         }
@@ -244,40 +237,8 @@ fn is_counted(node: Node<'_>) -> bool {
     node.meta().label(EXCLUDED).is_none()
 }
 
-fn zone(node: Node<'_>) -> [&str; 2] {
-    ZONE_LABELS.map(|(label, deprecated)| {
-        node.meta().label(deprecated).or(node.meta().label(label)).unwrap_or_default()
-    })
-}
-
-/// Seconds until the pods of a lost node may be evicted. The nodes of a zone are evicted one after the other. `None` if
-/// so many are lost that the cause is probably elsewhere.
-fn eviction_in_s(cache: &Cache, node: Node<'_>, now: Now) -> Option<i64> {
-    let of_zone: Vec<Node<'_>> = cache.all::<Node>().filter(|other| zone(*other) == zone(node)).collect();
-    let lost: Vec<Node<'_>> = of_zone.iter().copied().filter(|node| is_lost(*node)).collect();
-    let counted = || of_zone.iter().filter(|node| is_counted(**node));
-    let (size, unready) = (counted().count(), counted().filter(|node| !node.is_true("Ready")).count());
-    let is_disrupted = unready > 2 && unready < size && unready * 100 >= size * DISRUPTED_PERCENT;
-    let pause_s = match is_disrupted {
-        false => EVICTION_PAUSE_S,
-        true if size > LARGE => SLOW_EVICTION_PAUSE_S,
-        true => return None,
-    };
-    let place = |node: Node<'_>| {
-        let since = node.condition("Ready").map_or("", |ready| ready.last_transition_time().text());
-        (since.to_owned(), node.meta().name().to_owned())
-    };
-    let own = place(node);
-    let before =
-        lost.iter().filter(|other| eviction_taint(**other).is_none() && place(**other) < own).count();
-    let last_s = lost.iter().filter_map(|other| eviction_taint(*other)?.time_added().unix_s()).max();
-    let free_in_s = last_s.map_or(0, |last_s| (last_s + pause_s - now.wall_s).max(0));
-    Some(free_in_s + i64::try_from(before).unwrap_or(0) * pause_s)
-}
-
 /// The node's taints, adjusted to its conditions. Sets a timer if its eviction has to wait.
-fn taints(plan: &mut Plan, context: &Context<'_>, node: Node<'_>, may_evict: bool) -> Vec<Value> {
-    let (cache, now) = (context.cache, context.now);
+fn taints(plan: &mut Plan, zones: &Zones, now: Now, node: Node<'_>, may_evict: bool) -> Vec<Value> {
     let mut wanted: Vec<(&str, &str)> = CONDITION_TAINTS
         .iter()
         .filter(|(kind, status, _)| {
@@ -287,7 +248,7 @@ fn taints(plan: &mut Plan, context: &Context<'_>, node: Node<'_>, may_evict: boo
         .collect();
     let lost = wanted.iter().find(|(taint, _)| [NOT_READY, UNREACHABLE].contains(taint)).copied();
     if let Some((taint, _)) = lost.filter(|_| may_evict) {
-        match eviction_taint(node).map_or_else(|| eviction_in_s(cache, node, now), |_| Some(0)) {
+        match eviction_taint(node).map_or_else(|| zones.eviction_in_s(node, now), |_| Some(0)) {
             Some(0) => wanted.push((taint, "NoExecute")),
             Some(seconds) => plan.wake_in_s(seconds),
             None => {}

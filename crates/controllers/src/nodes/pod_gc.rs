@@ -41,7 +41,7 @@ impl Controller for PodGcController {
 
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         let name = change.of::<Pod>().map_or(change.meta().name(), |pod| pod.latest.spec().node_name());
-        if cache.get::<Node>("", name).is_some() || cache.pods_on(name).next().is_none() {
+        if cache.contains(Kind::Node, "", name) || cache.pods_on(name).next().is_none() {
             self.missing_ms.remove(name);
         } else {
             self.missing_ms.entry(name.to_owned()).or_insert(change.at_ms);
@@ -54,7 +54,7 @@ impl Controller for PodGcController {
             && let Some(pod) = versions.new
         {
             let node = pod.spec().node_name();
-            if !node.is_empty() && (pod.is_terminating() || cache.get::<Node>("", node).is_none()) {
+            if !node.is_empty() && (pod.is_terminating() || !cache.contains(Kind::Node, "", node)) {
                 keys.push(Key::new("", node));
             }
             if node.is_empty() && pod.is_terminating() {

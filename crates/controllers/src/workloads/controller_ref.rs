@@ -70,14 +70,8 @@ pub(super) fn dependents<'a, T: Object<'a>, O: Owner<'a>>(cache: &'a Cache, owne
         }
     }
     let Some(selector) = selector.filter(|_| !owner.is_terminating()) else { return dependents };
-    let mut orphans: Vec<T> = if T::KIND == Kind::Pod {
-        cache.pods_matching(namespace, &selector).into_iter().map(|pod| T::of(pod.json())).collect()
-    } else {
-        cache.in_namespace::<T>(namespace).filter(|object| selector.matches_object(object.json())).collect()
-    };
-    orphans.retain(|object| {
-        object.meta().controller().is_none() && !object.is_terminating() && may_own(*object)
-    });
+    let mut orphans: Vec<T> = cache.orphans_matching(namespace, &selector);
+    orphans.retain(|object| !object.is_terminating() && may_own(*object));
     if !orphans.is_empty() {
         let expected = Precondition::Living(uid.to_owned());
         dependents.actions.push(Action::Confirm { kind: O::KIND, key: owner.key(), expected });

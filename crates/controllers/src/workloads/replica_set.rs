@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use apimachinery::Value;
 use apimachinery::selector::LabelSelector;
@@ -84,7 +85,9 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
         .filter(|failure| !failure.conflict && matches!(failure.verb, Verb::Create | Verb::Delete));
     let difference = set.spec().replicas().unwrap_or(1) - to_i64(active.len());
     let manages = difference != 0 && !set.is_terminating();
-    if !manages || failure.is_some() {
+    let amount = usize::try_from(difference.unsigned_abs()).unwrap_or(usize::MAX);
+    // A set that needs several plans to reach its size shows its progress.
+    if !manages || failure.is_some() || amount > BURST_MAX {
         let terminating = dependents.members.iter().filter(|pod| pod.is_terminating() && !pod.is_finished());
         let status = status(O::KIND, context, set, &active, terminating.count(), failure.filter(|_| manages));
         plan.set_status(owner, status);
@@ -97,10 +100,11 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
     if !manages {
         return plan;
     }
-    let amount = usize::try_from(difference.unsigned_abs()).unwrap_or(BURST_MAX).min(BURST_MAX);
+    let amount = amount.min(BURST_MAX);
     if difference > 0 {
-        let pod = pod_template::new_pod(set.spec().template(), owner);
-        let create = || Action::create(Kind::Pod, pod.clone()).reported(Report::creates(owner, "pod"));
+        let pod = Arc::new(pod_template::new_pod(set.spec().template(), owner));
+        let report = Report::creates(owner, "pod");
+        let create = || Action::create(Kind::Pod, pod.clone()).reported(report.clone());
         plan.actions.extend(std::iter::repeat_with(create).take(amount));
     } else {
         let mut candidates = active;

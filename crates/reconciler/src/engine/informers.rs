@@ -19,8 +19,10 @@ use crate::kinds::{Content, Kind};
 
 /// Interval of API discovery if no CRD changes.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(600);
-/// Time for which changes of CRDs are collected.
+/// Time for which changes of CRDs are collected: at least this, and longer with each watched kind, because discovery
+/// reads all of them.
 const SETTLE: Duration = Duration::from_millis(100);
+const SETTLE_PER_KIND: Duration = Duration::from_millis(1);
 const RETRY: Duration = Duration::from_secs(2);
 /// After this time, a kind that was not listed completely no longer delays the garbage collection of others.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,6 +56,8 @@ pub(super) struct Informers {
     all_resources: bool,
     events: SelectAll<Pin<Box<dyn Stream<Item = Event> + Send>>>,
     watches: BTreeMap<String, Watch>,
+    /// The watches whose initial list is not complete, with its deadline.
+    unsynced: BTreeMap<String, Instant>,
     /// A running request for the list of kinds.
     discovery: Option<DiscoveryRequest>,
     next_discovery: Instant,
@@ -63,8 +67,6 @@ struct Watch {
     /// Stops the informer when the kind is removed.
     _stop: DropGuard,
     kind: Option<Kind>,
-    /// Deadline for the initial list; `None` if it is complete.
-    unsynced_until: Option<Instant>,
 }
 
 fn key(source: &Source) -> String {
@@ -92,6 +94,7 @@ impl Informers {
             all_resources,
             events: SelectAll::new(),
             watches: BTreeMap::new(),
+            unsynced: BTreeMap::new(),
             discovery: None,
             next_discovery: Instant::now(),
         };
@@ -114,12 +117,8 @@ impl Informers {
             Content::Selected(fields) => options.field_selector = fields.to_owned(),
         }
         let informer = Informer::start(api, options, stop.clone());
-        let watch = Watch {
-            _stop: stop.drop_guard(),
-            kind: source.kind,
-            unsynced_until: Some(Instant::now() + SYNC_TIMEOUT),
-        };
-        self.watches.insert(key(&source), watch);
+        self.watches.insert(key(&source), Watch { _stop: stop.drop_guard(), kind: source.kind });
+        self.unsynced.insert(key(&source), Instant::now() + SYNC_TIMEOUT);
         self.events.push(Box::pin(unfold((informer, source), |(mut informer, source)| async move {
             let event = informer.next_delivery().await?;
             Some(((source.clone(), event), (informer, source)))
@@ -134,6 +133,7 @@ impl Informers {
         let wanted: BTreeMap<String, Source> = sources.map(|source| (key(&source), source)).collect();
         if served.complete {
             self.watches.retain(|known, watch| watch.kind.is_some() || wanted.contains_key(known));
+            self.unsynced.retain(|known, _| self.watches.contains_key(known));
         } else {
             self.next_discovery = Instant::now() + RETRY;
         }
@@ -196,13 +196,13 @@ impl Informers {
     /// A change of a CRD or an APIService may add or remove a kind.
     fn note_event(&mut self, event: Option<Event>) -> Option<Event> {
         if let Some((source, Delivery { event: Some(event), .. })) = &event {
-            if matches!(event, InformerEvent::Synced)
-                && let Some(watch) = self.watches.get_mut(&key(source))
-            {
-                watch.unsynced_until = None;
+            if matches!(event, InformerEvent::Synced) {
+                self.unsynced.remove(&key(source));
             }
             if matches!(&*source.resource.plural, "customresourcedefinitions" | "apiservices") {
-                self.next_discovery = self.next_discovery.min(Instant::now() + SETTLE);
+                let kinds = u32::try_from(self.watches.len()).unwrap_or(u32::MAX);
+                self.next_discovery =
+                    self.next_discovery.min(Instant::now() + SETTLE.max(SETTLE_PER_KIND * kinds));
             }
         }
         event
@@ -211,6 +211,6 @@ impl Informers {
     /// The time until which unknown owners may still be listed.
     pub(super) fn unsynced_until(&self) -> Option<Instant> {
         let now = Instant::now();
-        self.watches.values().filter_map(|watch| watch.unsynced_until).filter(|until| *until > now).max()
+        self.unsynced.values().copied().filter(|until| *until > now).max()
     }
 }

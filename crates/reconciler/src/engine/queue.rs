@@ -2,16 +2,20 @@
 //!
 //! Invariants: a key has at most one plan at a time; a change during its execution causes another one. Controllers are
 //! served in turn, so that none delays the others. After each failure of a key, and after many plans in a row, the
-//! pause increases. Pure; callers pass the time.
+//! pause increases. A key also pauses after a plan that has read much (pace.rs). Pure; callers pass the time.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+use super::pace::Pace;
 use crate::cache::PendingWrite;
 use crate::object::Key;
 use crate::plan::Failure;
 
 /// Limit of concurrently executed plans per controller.
 const RUNNING_MAX: usize = 16;
+/// While this many keys of a controller wait for the watches to bring their writes, it gets no more plans. So writers
+/// slow down when readers lag.
+const WAITING_MAX: usize = 256;
 const BACKOFF_MS: u64 = 10;
 const BACKOFF_MS_MAX: u64 = 60_000;
 /// Number of consecutive plans, and the pause between them from then on. So a large rollout updates its status a few
@@ -41,6 +45,7 @@ struct Item {
     /// A change arrived during the execution of the plan.
     changed: bool,
     due_ms: Option<u64>,
+    /// The writes of a failed plan.
     waits: Vec<PendingWrite>,
     /// No plan before this time.
     pauses_until_ms: u64,
@@ -56,7 +61,12 @@ pub(super) struct Queue {
     ready: Vec<VecDeque<Key>>,
     running: Vec<usize>,
     timers: BTreeSet<(u64, Task)>,
-    waiting: BTreeSet<Task>,
+    /// By controller: keys with their writes that have not arrived.
+    waiting: Vec<BTreeMap<Key, Vec<PendingWrite>>>,
+    /// Idle keys that are kept only until their pause ends.
+    pausing: BTreeSet<(u64, Task)>,
+    pace: Pace,
+    now_ms: u64,
     /// The controller to be served next.
     turn: usize,
 }
@@ -68,7 +78,10 @@ impl Queue {
             ready: (0..controllers).map(|_| VecDeque::new()).collect(),
             running: vec![0; controllers],
             timers: BTreeSet::new(),
-            waiting: BTreeSet::new(),
+            waiting: vec![BTreeMap::new(); controllers],
+            pausing: BTreeSet::new(),
+            pace: Pace::default(),
+            now_ms: 0,
             turn: 0,
         }
     }
@@ -77,6 +90,10 @@ impl Queue {
     pub(super) fn add(&mut self, task: Task) {
         let item = self.items.entry(task.clone()).or_default();
         match item.state {
+            State::Idle if item.pauses_until_ms > self.now_ms => {
+                let until_ms = item.pauses_until_ms;
+                self.add_at(task, until_ms);
+            }
             State::Idle => {
                 item.state = State::Ready;
                 self.ready[task.controller].push_back(task.key);
@@ -100,6 +117,10 @@ impl Queue {
 
     /// Marks keys as ready whose time has come.
     pub(super) fn advance(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        while self.pausing.first().is_some_and(|(until_ms, _)| *until_ms <= now_ms) {
+            self.pausing.pop_first().into_iter().for_each(|(_, task)| self.forget(&task));
+        }
         while self.timers.first().is_some_and(|(due_ms, _)| *due_ms <= now_ms) {
             let Some((_, task)) = self.timers.pop_first() else { return };
             if let Some(item) = self.items.get_mut(&task) {
@@ -110,11 +131,8 @@ impl Queue {
     }
 
     /// The next time at which a key becomes ready.
-    pub(super) fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
-        let paused =
-            self.waiting.iter().filter_map(|task| self.items.get(task)).map(|item| item.pauses_until_ms);
-        let timer = self.timers.first().map(|(due_ms, _)| *due_ms);
-        paused.filter(|until_ms| *until_ms > now_ms).chain(timer).min()
+    pub(super) fn next_due_ms(&self) -> Option<u64> {
+        self.timers.first().map(|(due_ms, _)| *due_ms)
     }
 
     /// The next key of a controller for which `may_run` holds, and the failure of its last plan.
@@ -123,6 +141,7 @@ impl Queue {
             let controller = (self.turn + step) % self.ready.len();
             if self.ready[controller].is_empty()
                 || self.running[controller] >= RUNNING_MAX
+                || self.waiting[controller].len() >= WAITING_MAX
                 || !may_run(controller)
             {
                 continue;
@@ -137,6 +156,13 @@ impl Queue {
             return Some((task, item.failure.clone()));
         }
         None
+    }
+
+    /// Call this when a plan was made, with the number of cached objects that it has read.
+    pub(super) fn planned(&mut self, task: &Task, reads: usize, now_ms: u64) {
+        if let Some(item) = self.items.get_mut(task) {
+            item.pauses_until_ms = self.pace.next_plan_ms(reads, now_ms);
+        }
     }
 
     /// Call this if the plan was empty.
@@ -161,7 +187,7 @@ impl Queue {
         item.rounds += 1;
         let rounds = item.rounds;
         let pause = PAUSES_MS.iter().find(|(after, _)| rounds > *after);
-        item.pauses_until_ms = now_ms + pause.map_or(0, |(_, pause_ms)| *pause_ms);
+        item.pauses_until_ms = item.pauses_until_ms.max(pause.map_or(0, |(_, pause_ms)| now_ms + pause_ms));
         self.wait(task, waits);
     }
 
@@ -201,22 +227,23 @@ impl Queue {
     fn wait(&mut self, task: Task, waits: Vec<PendingWrite>) {
         let item = self.items.entry(task.clone()).or_default();
         item.state = State::Waiting;
-        item.waits = waits;
-        self.waiting.insert(task);
+        item.waits.clear();
+        self.waiting[task.controller].insert(task.key, waits);
     }
 
     /// Marks waiting keys as ready whose writes have arrived.
-    pub(super) fn release(&mut self, now_ms: u64, has_arrived: impl Fn(&PendingWrite) -> bool) {
-        let is_released = |task: &&Task| {
-            let Some(item) = self.items.get(*task) else { return true };
-            item.pauses_until_ms <= now_ms && item.waits.iter().all(&has_arrived)
-        };
-        let released: Vec<Task> = self.waiting.iter().filter(is_released).cloned().collect();
+    pub(super) fn release(&mut self, has_arrived: impl Fn(&PendingWrite) -> bool) {
+        let mut released = Vec::new();
+        for (controller, waiting) in self.waiting.iter_mut().enumerate() {
+            waiting.retain(|key, waits| {
+                while waits.pop_if(|wait| has_arrived(wait)).is_some() {}
+                released.extend(waits.is_empty().then(|| Task { controller, key: key.clone() }));
+                !waits.is_empty()
+            });
+        }
         for task in released {
-            self.waiting.remove(&task);
             if let Some(item) = self.items.get_mut(&task) {
                 item.state = State::Idle;
-                item.waits.clear();
             }
             self.add(task);
         }
@@ -229,10 +256,14 @@ impl Queue {
         Some(item)
     }
 
-    /// Removes the data of keys without a timer.
+    /// Removes the data of keys without a timer, once their pause has ended.
     fn forget(&mut self, task: &Task) {
-        if self.items.get(task).is_some_and(|item| item.due_ms.is_none() && item.state == State::Idle) {
-            self.items.remove(task);
+        match self.items.get(task).filter(|item| item.due_ms.is_none() && item.state == State::Idle) {
+            Some(item) if item.pauses_until_ms > self.now_ms => {
+                self.pausing.insert((item.pauses_until_ms, task.clone()));
+            }
+            Some(_) => drop(self.items.remove(task)),
+            None => {}
         }
     }
 }
@@ -278,9 +309,9 @@ mod tests {
         queue.done(task(0, "a"), vec![wait], true, 0);
         queue.add(task(0, "a"));
         assert_eq!(next(&mut queue), "-");
-        queue.release(3_600_000, |_| false);
+        queue.release(|_| false);
         assert_eq!(next(&mut queue), "-");
-        queue.release(0, |_| true);
+        queue.release(|_| true);
         assert_eq!(next(&mut queue), "a0");
     }
 
@@ -293,7 +324,7 @@ mod tests {
         for pause_ms in [10, 20, 40] {
             assert_eq!(next(&mut queue), "a0");
             queue.failed(task(0, "a"), Vec::new(), failure.clone(), now_ms);
-            assert_eq!(queue.next_due_ms(now_ms), Some(now_ms + pause_ms));
+            assert_eq!(queue.next_due_ms(), Some(now_ms + pause_ms));
             now_ms += pause_ms;
             queue.advance(now_ms);
         }
@@ -321,15 +352,46 @@ mod tests {
         let mut plans = 0;
         for now_ms in 0..1000 {
             queue.advance(now_ms);
-            queue.release(now_ms, |_| true);
+            queue.release(|_| true);
             queue.add(task(0, "a"));
             while next(&mut queue) == "a0" {
                 plans += 1;
                 queue.done(task(0, "a"), Vec::new(), true, now_ms);
-                queue.release(now_ms, |_| true);
+                queue.release(|_| true);
             }
         }
         assert_eq!(plans, 21 + 19);
+    }
+
+    #[test]
+    fn changes_during_the_pause_after_a_large_plan_lead_to_one_plan() {
+        let mut queue = Queue::new(1);
+        for name in ["large", "quiet"] {
+            queue.add(task(0, name));
+            next(&mut queue);
+            queue.planned(&task(0, name), 1_000_000, 0);
+            queue.rest(task(0, name));
+        }
+        (0..100).for_each(|_| queue.add(task(0, "large")));
+        queue.add(task(0, "small"));
+        assert_eq!([next(&mut queue), next(&mut queue)], ["small0", "-"]);
+        queue.advance(queue.next_due_ms().unwrap());
+        assert_eq!([next(&mut queue), next(&mut queue)], ["large0", "-"]);
+        assert!(!queue.items.contains_key(&task(0, "quiet")));
+    }
+
+    #[test]
+    fn a_controller_stops_writing_while_the_watch_lags() {
+        let mut queue = Queue::new(1);
+        (0..2 * WAITING_MAX).for_each(|number| queue.add(task(0, &number.to_string())));
+        let mut plans = 0;
+        while let Some((task, _)) = queue.next(|_| true) {
+            plans += 1;
+            queue.done(task, vec![PendingWrite::Version { kind: Kind::Pod, revision: 7 }], true, 0);
+        }
+        assert_eq!(plans, WAITING_MAX);
+        queue.release(|_| true);
+        assert_ne!(next(&mut queue), "-");
     }
 
     #[test]
@@ -338,7 +400,7 @@ mod tests {
         queue.add(task(0, "a"));
         next(&mut queue);
         queue.done(task(0, "a"), Vec::new(), false, 0);
-        queue.release(0, |_| true);
+        queue.release(|_| true);
         assert_eq!((next(&mut queue), queue.items.len()), ("-".to_owned(), 0));
     }
 }

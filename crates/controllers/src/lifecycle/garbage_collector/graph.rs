@@ -22,7 +22,7 @@ pub(super) struct Item {
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) uid: Uid,
-    pub(super) owners: Vec<Owner>,
+    pub(super) owners: Box<[Owner]>,
     pub(super) deleting: bool,
     /// Waits for the deletion of its dependents.
     pub(super) foreground: bool,
