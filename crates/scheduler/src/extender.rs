@@ -97,10 +97,10 @@ impl Extender {
     fn arguments(&self, pod: &Pod, nodes: &[&Node]) -> Value {
         let names: Vec<&str> = nodes.iter().map(|node| &*node.name).collect();
         match self.node_cache_capable {
-            true => json!({"Pod": *pod.object, "Nodes": null, "NodeNames": names}),
+            true => json!({"Pod": **pod.object, "Nodes": null, "NodeNames": names}),
             false => {
-                let objects: Vec<&Value> = nodes.iter().map(|node| &*node.object).collect();
-                json!({"Pod": *pod.object, "Nodes": {"metadata": {}, "items": objects}, "NodeNames": null})
+                let objects: Vec<&Value> = nodes.iter().map(|node| &***node.object).collect();
+                json!({"Pod": **pod.object, "Nodes": {"metadata": {}, "items": objects}, "NodeNames": null})
             }
         }
     }
@@ -176,7 +176,7 @@ pub(crate) async fn preempt(
             })
             .collect();
         let key = if extender.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
-        let arguments = json!({"Pod": *attempt.pod.object, key: by_node});
+        let arguments = json!({"Pod": **attempt.pod.object, key: by_node});
         let answer = match extender.call(&extender.preempt_verb, &arguments).await {
             Ok(answer) => answer,
             Err(error) if extender.ignorable => {

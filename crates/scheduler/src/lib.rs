@@ -30,6 +30,7 @@ mod queue;
 mod cluster;
 mod devices;
 mod labels;
+mod lazy_object;
 mod node;
 mod pod;
 mod pod_affinity;

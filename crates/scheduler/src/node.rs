@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use apimachinery::Value;
 use apimachinery::views::{View, corev1};
+use kubeclient::ObjectText;
 use placement::Taint;
 
 use crate::labels::{Labels, labels_of};
+use crate::lazy_object::LazyObject;
 use crate::pod::{Pod, PodUid};
 use crate::resources::Resources;
 
@@ -31,7 +33,7 @@ pub(crate) struct Node {
     pub(crate) images: Arc<BTreeMap<String, i64>>,
     /// Features that the node declares.
     pub(crate) features: Arc<[String]>,
-    pub(crate) object: Arc<Value>,
+    pub(crate) object: Arc<LazyObject>,
     /// Sum of the requests of `pods`.
     pub(crate) requested: Resources,
     /// The same sum with the default requests that scoring uses.
@@ -87,7 +89,7 @@ impl Node {
         self.allocatable = Arc::new(allocatable);
         self.images = Arc::new(images.collect());
         self.features = features;
-        self.object = object.clone();
+        self.object = Arc::new(LazyObject::of_text(ObjectText::of(object)));
         change
     }
 

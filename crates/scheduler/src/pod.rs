@@ -7,12 +7,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use apimachinery::Value;
-use apimachinery::views::{View, ViewMut, corev1};
+use apimachinery::views::{View, corev1};
 use kubeclient::ObjectText;
 use placement::{NodeSelector, PreferredTerm, Taint, Toleration};
-use serde_json::json;
 
 use crate::labels::{Labels, labels_of};
+use crate::lazy_object::LazyObject;
 use crate::pod_affinity::PodAffinity;
 use crate::rejection::EXTENDER;
 use crate::resources::{Requests, is_sidecar};
@@ -56,10 +56,7 @@ pub(crate) struct Pod {
     pub(crate) claims: Vec<ClaimReference>,
     /// Disks of old volume types that only one pod can write to.
     pub(crate) disks: Vec<Disk>,
-    /// The API object, for events and bindings. For a placed pod only its name and device claims.
-    pub(crate) object: Arc<Value>,
-    /// The complete text of a placed pod.
-    pub(crate) text: Option<ObjectText>,
+    pub(crate) object: LazyObject,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -107,8 +104,7 @@ impl Pod {
                 .collect(),
             disks: spec.volumes().iter().filter_map(Disk::parse).collect(),
             labels: Arc::new(labels),
-            object: object.clone(),
-            text: None,
+            object: LazyObject::decoded(object.clone()),
         }
     }
 
@@ -117,38 +113,14 @@ impl Pod {
         View::of(&self.object)
     }
 
-    /// Replaces the tree by the text, which is sufficient for a placed pod.
+    /// Replaces the tree by the text, for a pod that is not read soon.
     pub(crate) fn keep_as(&mut self, text: ObjectText) {
-        let (pod, meta) = (self.view(), self.view().metadata());
-        let names = [
-            "name",
-            "namespace",
-            "uid",
-            "resourceVersion",
-            "generation",
-            "creationTimestamp",
-            "ownerReferences",
-        ];
-        let metadata =
-            names.into_iter().filter_map(|name| Some((name.to_owned(), meta.field(name)?.clone())));
-        let mut object = json!({
-            "apiVersion": meta.api_version(), "kind": meta.kind(),
-            "metadata": metadata.collect::<apimachinery::Object>(),
-        });
-        if let Some(claims) = pod.spec().resource_claims().option() {
-            let mut kept = corev1::PodMut::of(&mut object);
-            kept.spec().resource_claims().set_json(claims.json().clone());
-            kept.status()
-                .resource_claim_statuses()
-                .set_json(pod.status().resource_claim_statuses().json().clone());
-        }
-        self.object = Arc::new(object);
-        self.text = Some(text);
+        self.object = LazyObject::of_text(text);
     }
 
-    /// The whole API object.
+    /// The API object, without keeping it decoded.
     pub(crate) fn whole(&self) -> Arc<Value> {
-        self.text.as_ref().map_or_else(|| self.object.clone(), ObjectText::tree)
+        self.object.read_once()
     }
 
     /// `namespace/name`.
@@ -219,6 +191,8 @@ fn with_tag(image: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -167,6 +167,10 @@ impl Queue {
         self.entries.get(uid).map(|entry| &entry.pod)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     pub(crate) fn has_ready(&self) -> bool {
         !self.active.is_empty() || !self.backoff.is_empty()
     }

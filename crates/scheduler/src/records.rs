@@ -2,11 +2,12 @@
 //!
 //! Invariants: these writes never delay a binding. A few tasks write them. A newer record of a pod replaces one that
 //! still waits, so there are never more records than pods. Decisions of placed pods wait while other pods need a node.
-//! If too many wait, they are omitted, because they can be computed again (account.rs). An unchanged condition is not
-//! written again. A condition or nomination never reaches a pod that has been bound meanwhile.
+//! If too many wait or come, they are omitted, because they can be computed again (account.rs). An unchanged condition
+//! is not written again. A condition or nomination never reaches a pod that has been bound meanwhile.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use apimachinery::meta;
 use apimachinery::views::{View, ViewMut, corev1};
@@ -24,6 +25,9 @@ use crate::pod::{Pod, PodUid};
 const WRITERS_MAX: usize = 32;
 /// Above this number of waiting records, Decisions of placed pods are omitted.
 const WAITING_MAX: usize = 1000;
+/// Decisions of placed pods are stored in a burst of `WAITING_MAX`, and then one in this time. A Decision takes as much
+/// memory and disk as its pod.
+const PLACED_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A change to publish about one pod.
 pub(crate) struct Record {
@@ -75,9 +79,20 @@ struct Waiting {
     writers: usize,
     /// Other pods need a node.
     busy: bool,
+    /// When a whole burst of Decisions of placed pods is allowed again.
+    rested: Option<Instant>,
 }
 
 impl Waiting {
+    /// Counts the Decision of a placed pod, if there is room for it.
+    fn admits_placed(&mut self) -> bool {
+        let now = Instant::now();
+        let rested = self.rested.map_or(now, |rested| rested.max(now));
+        let admits = self.records.len() < WAITING_MAX && rested - now < PLACED_INTERVAL * WAITING_MAX as u32;
+        self.rested = Some(if admits { rested + PLACED_INTERVAL } else { rested });
+        admits
+    }
+
     fn next(&mut self) -> Option<Record> {
         let placed = if self.busy { None } else { Some(&mut self.placed) };
         let uid = self.urgent.pop_front().or_else(|| placed?.pop_front())?;
@@ -99,8 +114,10 @@ impl Records {
         let mut waiting = self.waiting();
         let uid = record.pod.uid.clone();
         let placed = record.condition.is_none() && record.nominated_node.is_none();
-        if placed && waiting.records.len() >= WAITING_MAX && !waiting.records.contains_key(&uid) {
-            debug!(pod = record.pod.full_name(), "write queue is full, dropping the Decision");
+        // The Decision of a later attempt must replace the one that says that the pod fits nowhere.
+        let is_first = record.decision.as_ref().is_none_or(|decision| decision.attempt == 1);
+        if placed && is_first && !waiting.records.contains_key(&uid) && !waiting.admits_placed() {
+            debug!(pod = record.pod.full_name(), "too many pods are placed, omitting the Decision");
             return;
         }
         match waiting.records.get_mut(&uid) {

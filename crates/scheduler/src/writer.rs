@@ -364,7 +364,7 @@ impl Writer {
         action: &'static str,
         note: &str,
     ) {
-        let related = preemptor.map(|preemptor| &*preemptor.object);
+        let related = preemptor.map(|preemptor| &**preemptor.object);
         if let Some(recorder) = self.recorders.get(&preemptor.unwrap_or(pod).scheduler_name) {
             recorder.record(RecordedEvent { regarding: &pod.object, related, kind, reason, action, note });
         }

@@ -69,6 +69,16 @@ impl PodIndex {
         }
     }
 
+    /// Replaces the pod's labels by the equal ones of other pods, to save memory.
+    pub(crate) fn share_labels(&self, pod: &mut Pod) {
+        let groups = self.by_labels.get(&pod.namespace);
+        if let Some(((labels, _), _)) =
+            groups.and_then(|groups| groups.get_key_value(&(pod.labels.clone(), false)))
+        {
+            pod.labels = labels.clone();
+        }
+    }
+
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
         self.by_labels.keys().map(String::as_str)
     }

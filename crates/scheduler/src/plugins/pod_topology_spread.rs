@@ -2,7 +2,7 @@
 //!
 //! Source: Kubernetes 1.36 scheduler `podtopologyspread/{filtering,scoring}.go`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use crate::cluster::Cluster;
 use crate::events::Event;
@@ -34,8 +34,8 @@ struct State<'a> {
     pod: &'a Pod,
     cluster: &'a Cluster,
     hard: Vec<Counted>,
-    /// By node id; `None` for nodes that are not scored.
-    scores: BTreeMap<usize, Option<i64>>,
+    /// By node id; 0 for nodes that are not scored.
+    scores: Vec<i64>,
     /// Whether each of the feasible nodes is scored, in their order.
     scored: Vec<bool>,
 }
@@ -55,14 +55,8 @@ impl Plugin for PodTopologySpread {
     }
 
     fn prepare<'a>(&'a self, pod: &'a Pod, cluster: &'a Cluster) -> Result<Prepared<'a>, Rejection> {
-        let state = State {
-            plugin: self,
-            pod,
-            cluster,
-            hard: Vec::new(),
-            scores: BTreeMap::new(),
-            scored: Vec::new(),
-        };
+        let state =
+            State { plugin: self, pod, cluster, hard: Vec::new(), scores: Vec::new(), scored: Vec::new() };
         let hard = state.count(state.constraints(true));
         let filters = !hard.is_empty();
         Ok(Prepared::new(State { hard, ..state }).filters_if(filters))
@@ -219,36 +213,39 @@ impl<'a> CycleState<'a> for State<'a> {
         let mut sums: Vec<f64> = vec![0.0; feasible.len()];
         for constraint in &constraints {
             let key = &constraint.topology_key;
-            let value = |node: &'a Node| node.labels.get(key).map_or("", |value| value);
+            let values: Vec<Option<&String>> = feasible.iter().map(|node| node.labels.get(key)).collect();
             let pods = self.pods_by_node(constraint);
             // A node is a domain of its own, so there is nothing to sum up.
             let per_node = key == HOSTNAME;
             let mut domains: HashMap<&str, i64> = HashMap::new();
             if !per_node {
-                domains
-                    .extend(feasible.iter().map(|node| (node.labels.get(key).map_or("", |value| value), 0)));
-                let counted =
-                    self.cluster.nodes().filter(|node| scored(node) && self.includes(constraint, node));
-                for node in counted {
-                    domains.get_mut(value(node)).into_iter().for_each(|count| *count += pods[node.id]);
+                domains.extend(values.iter().map(|value| (value.map_or("", String::as_str), 0)));
+                let used = pods.iter().enumerate().filter(|(_, pods)| **pods > 0);
+                let used = used.map(|(id, _)| self.cluster.node_by_id(id));
+                for node in used.filter(|node| node.exists && scored(node) && self.includes(constraint, node))
+                {
+                    domains
+                        .get_mut(node.labels.get(key).map_or("", String::as_str))
+                        .into_iter()
+                        .for_each(|count| *count += pods[node.id]);
                 }
             }
             let size = if per_node { feasible.len() } else { domains.len() };
             let weight = ((size + 2) as f64).ln();
-            for (node, sum) in feasible.iter().zip(&mut sums) {
-                let Some(value) = node.labels.get(key) else { continue };
+            for ((node, value), sum) in feasible.iter().zip(values).zip(&mut sums) {
+                let Some(value) = value else { continue };
                 let count =
                     if per_node { pods[node.id] } else { domains.get(&**value).copied().unwrap_or(0) };
                 *sum += count as f64 * weight + (constraint.max_skew - 1) as f64;
             }
         }
-        self.scores =
-            feasible.iter().zip(sums).map(|(node, sum)| (node.id, Some(sum.round() as i64))).collect();
+        self.scores = vec![0; self.cluster.ids_max()];
+        feasible.iter().zip(sums).for_each(|(node, sum)| self.scores[node.id] = sum.round() as i64);
         true
     }
 
     fn score(&self, node: &Node) -> i64 {
-        self.scores.get(&node.id).copied().flatten().unwrap_or(0)
+        self.scores.get(node.id).copied().unwrap_or(0)
     }
 
     /// Fewer pods are better. Nodes that lack a label get nothing.

@@ -16,6 +16,9 @@ use crate::storage::StorageKind;
 use crate::watches::Source;
 use crate::writer::{Bound, Report};
 
+/// Pods that join a longer queue wait as text.
+const DECODED_PODS_MAX: usize = 256;
+
 impl Scheduling {
     pub(super) fn changed(&mut self, source: Source, event: InformerEvent) {
         match (source, event) {
@@ -131,6 +134,9 @@ impl Scheduling {
         let mut pod = Arc::new(Pod::parse(object.clone()));
         let ours = self.profile_of(&pod).is_some();
         if pod.node_name.is_empty() && ours && !pod.deleting && !pod.terminal {
+            if let Some(pod) = Arc::get_mut(&mut pod).filter(|_| self.queue.len() > DECODED_PODS_MAX) {
+                pod.keep_as(text);
+            }
             if self.cluster.is_assumed(&pod.uid) {
                 // If the binding fails, the next attempt and its record use this version of the pod.
                 return self.queue.update(pod, false, self.now_ms());
@@ -146,6 +152,7 @@ impl Scheduling {
         self.queue.remove(&pod.uid, self.now_ms());
         if let Some(pod) = Arc::get_mut(&mut pod) {
             pod.keep_as(text);
+            self.cluster.pods.share_labels(pod);
         }
         let before = self.cluster.counted(&pod.uid).cloned();
         let is_relabelled = before.as_ref().is_some_and(|before| before.labels != pod.labels);
