@@ -5,7 +5,6 @@
 //! an error. Not here: the loads (load.rs), flags of the servers (plane.rs).
 
 mod load;
-mod plane;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,14 +17,17 @@ use tokio::task::LocalSet;
 use crate::cluster::System;
 use crate::histogram::Histogram;
 use crate::machine::{self, Machine};
+use crate::plane::{Parts, Plane};
 use crate::report;
 use crate::store::{beside_this_program, data_directory};
 use crate::table::Table;
 use load::{Api, Load, Measured, Plan};
-use plane::{Parts, Plane};
 
 /// Pause after a start or load, before memory is measured.
 const SETTLE: Duration = Duration::from_secs(3);
+
+/// Simulated nodes of `binnacle up`.
+const NODES: usize = 3;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -170,7 +172,7 @@ async fn measure(options: &Options, subject: &Subject, data: &Path) -> anyhow::R
         pods: options.pods,
         window: Duration::from_secs(options.seconds),
     };
-    let plane = Plane::start(&subject.parts, data).await?;
+    let plane = Plane::start(&subject.parts, NODES, data).await?;
     tokio::time::sleep(SETTLE).await;
     let (cpu_before, idle) = (plane.cpu_time()?, Duration::from_secs(options.idle_seconds));
     tokio::time::sleep(idle).await;

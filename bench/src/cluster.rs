@@ -73,7 +73,7 @@ impl System {
 pub(crate) struct Cluster {
     // Fields are dropped in this order: first the processes, then their files.
     members: Vec<Member>,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 struct Member {
@@ -124,9 +124,9 @@ impl Cluster {
             peers.iter().enumerate().map(|(index, peer)| format!("m{index}=http://{peer}")).collect();
         let initial_cluster = initial_cluster.join(",");
 
-        let mut cluster = Cluster { members: Vec::with_capacity(members), _directory: directory };
+        let mut cluster = Cluster { members: Vec::with_capacity(members), directory };
         for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let home = cluster._directory.path();
+            let home = cluster.directory.path();
             let flags = [
                 format!("--name=m{index}"),
                 format!("--listen-client-urls=http://{client}"),
@@ -207,6 +207,10 @@ impl Cluster {
     /// Addresses for clients, one per member.
     pub(crate) fn client_addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.members.iter().map(|member| member.client_address)
+    }
+
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        machine::disk_bytes(self.directory.path())
     }
 
     pub(crate) fn processes(&self) -> impl Iterator<Item = u32> {

@@ -4,6 +4,7 @@
 //! here: the times of measurement (load.rs, store.rs).
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -39,6 +40,15 @@ impl Machine {
             commit: commit(),
         }
     }
+}
+
+/// The space that the files below a directory take. Files that vanish meanwhile are left out.
+pub(crate) fn disk_bytes(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let found = entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?)));
+    found
+        .map(|(path, metadata)| if metadata.is_dir() { disk_bytes(&path) } else { metadata.blocks() * 512 })
+        .sum()
 }
 
 /// The averages over 1, 5 and 15 minutes.

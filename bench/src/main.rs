@@ -13,6 +13,7 @@ mod http2;
 mod load;
 mod machine;
 mod maintenance;
+mod plane;
 mod plot;
 mod process;
 mod report;
@@ -22,6 +23,7 @@ mod scheduling;
 mod store;
 mod table;
 mod watches;
+mod workloads;
 
 use std::process::ExitCode;
 
@@ -49,6 +51,8 @@ enum Command {
     Api(api::Options),
     /// The whole way of pods from their creation to their nodes
     Scheduling(scheduling::Options),
+    /// A whole control plane under Deployments and Services: start, rest, rolling update, crash, deletion
+    Workloads(workloads::Options),
 }
 
 fn main() -> ExitCode {
@@ -76,6 +80,7 @@ async fn run_until_signal(cli: Cli) -> anyhow::Result<()> {
             Command::Maintenance(options) => maintenance::run(options).await,
             Command::Api(options) => api::run(options).await,
             Command::Scheduling(options) => scheduling::run(options).await,
+            Command::Workloads(options) => workloads::run(options).await,
         }
     };
     tokio::select! {

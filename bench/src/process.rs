@@ -1,7 +1,7 @@
 //! A server process of a run, with its output in a file.
 //!
 //! Invariant: dropping it ends the process and waits for that. Not here: flags and readiness (cluster.rs,
-//! api/plane.rs).
+//! plane.rs).
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

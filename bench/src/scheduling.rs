@@ -185,7 +185,7 @@ async fn start(program: &std::path::Path, data: &std::path::Path, nodes: usize) 
 }
 
 /// Runs `work` for 0, 1, 2, ... with `CLIENTS` at a time.
-async fn each<F>(count: usize, work: impl Fn(usize) -> F) -> anyhow::Result<()>
+pub(crate) async fn each<F>(count: usize, work: impl Fn(usize) -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {

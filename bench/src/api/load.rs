@@ -17,9 +17,9 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
-use super::plane::Plane;
 use crate::histogram::Histogram;
 use crate::machine;
+use crate::plane::Plane;
 
 /// Requests of all clients go over so many connections.
 const CONNECTIONS: usize = 6;

@@ -11,6 +11,7 @@ use anyhow::{Context as _, bail};
 use http::Request;
 use kubeclient::{Endpoint, KubeConfig, Transport, empty_body};
 use rcgen::KeyPair;
+use serde_json::json;
 use tempfile::TempDir;
 use tower::ServiceExt as _;
 
@@ -21,8 +22,6 @@ use crate::process::{Process, command};
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
 const TOKEN: &str = "bench-token";
-/// Simulated nodes of `binnacle up`.
-const NODES: u16 = 3;
 
 /// The programs that are measured together.
 #[derive(Clone)]
@@ -34,17 +33,25 @@ pub(crate) enum Parts {
 }
 
 pub(crate) struct Plane {
-    // Fields are dropped in this order: the API server first, the data directory last.
+    // Fields are dropped in this order: the clients of the API server first, the data directory last.
+    companions: Vec<Companion>,
     server: Process,
     store: Option<Cluster>,
     pub(crate) endpoint: Endpoint,
     /// Time from the start of the API server until it reports that it is ready.
     pub(crate) ready_after: Duration,
-    _directory: TempDir,
+    directory: TempDir,
+}
+
+/// A program that is a client of the API server.
+struct Companion {
+    process: Process,
+    is_measured: bool,
 }
 
 impl Plane {
-    pub(crate) async fn start(parts: &Parts, data: &Path) -> anyhow::Result<Plane> {
+    /// Only `binnacle up` gets the simulated `nodes`.
+    pub(crate) async fn start(parts: &Parts, nodes: usize, data: &Path) -> anyhow::Result<Plane> {
         let directory = tempfile::Builder::new()
             .prefix("bench-")
             .tempdir_in(data)
@@ -57,25 +64,24 @@ impl Plane {
         let started = Instant::now();
         let (server, access) = match parts {
             Parts::Separate { server, .. } => start_server(server, store.as_ref(), &home)?,
-            Parts::Together(binnacle) => start_all(binnacle, &home)?,
+            Parts::Together(binnacle) => start_all(binnacle, nodes, &home)?,
         };
-        let mut plane = Plane {
-            server,
-            store,
-            endpoint: Endpoint::default(),
-            ready_after: Duration::ZERO,
-            _directory: directory,
-        };
+        let (endpoint, ready_after) = (Endpoint::default(), Duration::ZERO);
+        let mut plane = Plane { companions: Vec::new(), server, store, endpoint, ready_after, directory };
+        plane.wait_until_ready(&access, started).await?;
+        Ok(plane)
+    }
+
+    async fn wait_until_ready(&mut self, access: &Access, started: Instant) -> anyhow::Result<()> {
         loop {
-            plane.server.check_running().context("the API server")?;
+            self.server.check_running().context("the API server")?;
             match access.answers().await {
                 Ok(endpoint) => {
-                    plane.endpoint = endpoint;
-                    plane.ready_after = started.elapsed();
-                    return Ok(plane);
+                    (self.endpoint, self.ready_after) = (endpoint, started.elapsed());
+                    return Ok(());
                 }
                 Err(error) if started.elapsed() > READY_WITHIN => {
-                    let log = plane.server.last_lines();
+                    let log = self.server.last_lines();
                     bail!("the API server is not ready within {READY_WITHIN:?}: {error:#}; it wrote: {log}");
                 }
                 Err(_) => tokio::time::sleep(READY_POLL).await,
@@ -83,8 +89,55 @@ impl Plane {
         }
     }
 
+    /// Kills `binnacle up`, and starts it again on its data.
+    pub(crate) async fn restart(&mut self, binnacle: &System, nodes: usize) -> anyhow::Result<()> {
+        self.server.kill();
+        let (started, access);
+        (started, (self.server, access)) =
+            (Instant::now(), start_all(binnacle, nodes, self.directory.path())?);
+        self.wait_until_ready(&access, started).await
+    }
+
+    /// Starts a program with the administrator's kubeconfig of a separate API server.
+    pub(crate) fn add(
+        &mut self,
+        program: &Path,
+        arguments: &[&str],
+        is_measured: bool,
+    ) -> anyhow::Result<()> {
+        let (home, number) = (self.directory.path(), self.companions.len());
+        let cluster = json!({"server": self.endpoint.servers.first(), "insecure-skip-tls-verify": true});
+        let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "current-context": "bench",
+            "clusters": [{"name": "bench", "cluster": cluster}],
+            "users": [{"name": "bench", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "bench"}}]});
+        let path = home.join(format!("{number}.kubeconfig"));
+        fs::write(&path, kubeconfig.to_string())?;
+        let mut command = command(program);
+        command.args(arguments).arg("--kubeconfig").arg(path);
+        let process = Process::start(command, home.join(format!("{number}.log")))?;
+        self.companions.push(Companion { process, is_measured });
+        Ok(())
+    }
+
+    pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
+        self.companions.iter_mut().try_for_each(|companion| companion.process.check_running())?;
+        self.server.check_running()
+    }
+
     fn processes(&self) -> impl Iterator<Item = u32> {
-        std::iter::once(self.server.id()).chain(self.store.iter().flat_map(Cluster::processes))
+        let measured = self.companions.iter().filter(|companion| companion.is_measured);
+        let own = measured.map(|companion| &companion.process).chain([&self.server]).map(Process::id);
+        own.chain(self.store.iter().flat_map(Cluster::processes))
+    }
+
+    /// The sum of the most memory that each process has had resident.
+    pub(crate) fn peak_bytes(&self) -> anyhow::Result<u64> {
+        self.processes().map(machine::memory_peak_bytes).sum()
+    }
+
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        machine::disk_bytes(self.directory.path()) + self.store.as_ref().map_or(0, Cluster::disk_bytes)
     }
 
     /// CPU time of all processes so far.
@@ -147,7 +200,7 @@ fn start_server(system: &System, store: Option<&Cluster>, home: &Path) -> anyhow
         .arg("--service-account-issuer=https://kubernetes.default.svc")
         .arg(format!("--service-account-signing-key-file={}", private.display()))
         .arg(format!("--service-account-key-file={}", public.display()))
-        .arg("--service-cluster-ip-range=10.0.0.0/24");
+        .arg("--service-cluster-ip-range=10.0.0.0/16");
     let endpoint = Endpoint {
         servers: vec![format!("https://{address}")],
         bearer_token: Some(TOKEN.to_owned()),
@@ -157,11 +210,11 @@ fn start_server(system: &System, store: Option<&Cluster>, home: &Path) -> anyhow
     Ok((Process::start(command, home.join("server.log"))?, Access::Token(Box::new(endpoint))))
 }
 
-fn start_all(system: &System, home: &Path) -> anyhow::Result<(Process, Access)> {
+fn start_all(system: &System, nodes: usize, home: &Path) -> anyhow::Result<(Process, Access)> {
     let addresses = free_addresses(3)?;
     let mut command = command(&system.program);
     command.arg("up").arg("--dir").arg(home.join("data")).args(["--status-page", "off"]);
-    command.arg(format!("--nodes={NODES}"));
+    command.arg(format!("--nodes={nodes}"));
     for (flag, address) in ["--api", "--store", "--peer"].iter().zip(&addresses) {
         command.arg(format!("{flag}={address}"));
     }

@@ -1,0 +1,225 @@
+//! `bench workloads`: a whole control plane under Deployments and Services on simulated nodes, phase by phase.
+//!
+//! CPU time and memory are those of all processes of the control plane. Ours include the simulated nodes; for
+//! Kubernetes these run in a process that is not counted. Not here: the requests (workloads/load.rs).
+
+mod load;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use kubeclient::{Client, Transport};
+
+use self::load::Load;
+use crate::cluster::System;
+use crate::plane::{Parts, Plane};
+use crate::plot::{self, Line, Panel};
+use crate::report::machine_lines;
+use crate::store::{beside_this_program, data_directory};
+
+const REST: Duration = Duration::from_secs(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// Kubernetes' programs get no port of their own and no limit of requests.
+const UNLIMITED: [&str; 4] =
+    ["--secure-port=0", "--leader-elect=false", "--kube-api-qps=100000", "--kube-api-burst=100000"];
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Numbers of nodes, each with a control plane of its own
+    #[arg(long, value_delimiter = ',', default_value = "1000")]
+    nodes: Vec<usize>,
+    #[arg(long, default_value_t = 30)]
+    pods_per_node: usize,
+    /// Pods of each Deployment
+    #[arg(long, default_value_t = 150)]
+    replicas: usize,
+    /// Services [default: one for every other Deployment]
+    #[arg(long)]
+    services: Option<usize>,
+    #[arg(long, default_value_t = 50)]
+    namespaces: usize,
+    /// Rolling updates, each of another tenth of the Deployments. Many show whether memory and disk stay level
+    #[arg(long, default_value_t = 1)]
+    rollouts: usize,
+    /// Custom resource definitions to create at the end
+    #[arg(long, default_value_t = 0)]
+    crds: usize,
+    /// Also measure etcd, kube-apiserver, kube-controller-manager and kube-scheduler from this folder
+    #[arg(long, value_name = "FOLDER")]
+    kubernetes: Option<PathBuf>,
+    /// The program to measure [default: binnacle beside this program]
+    #[arg(long)]
+    binnacle: Option<PathBuf>,
+    /// Where the data lie during the run [default: beside this program]
+    #[arg(long)]
+    data: Option<PathBuf>,
+    /// Draw the CPU time and the memory of a pod here
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+}
+
+/// One control plane under one load.
+struct Run {
+    plane: Plane,
+    load: Load,
+}
+
+/// Per pod: CPU time until all run, and memory at rest.
+struct Cost {
+    system: usize,
+    pods: f64,
+    cpu_ms: f64,
+    memory_kib: f64,
+}
+
+#[expect(clippy::print_stdout, reason = "the command's answer")]
+pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
+    let fills_a_deployment = |nodes: &usize| nodes * options.pods_per_node >= options.replicas;
+    ensure!(options.replicas > 0 && options.namespaces > 0, "--replicas and --namespaces: numbers from 1 on");
+    ensure!(
+        options.nodes.iter().all(fills_a_deployment),
+        "--nodes times --pods-per-node is less than --replicas"
+    );
+    let program = options.binnacle.clone().map_or_else(|| beside_this_program("binnacle"), Ok)?;
+    let binnacle = System::find("ours", &program, &[])?;
+    let (data, machine) = data_directory(options.data.as_deref())?;
+    print!("{}", machine_lines(&machine));
+    let mut costs = Vec::new();
+    for &nodes in &options.nodes {
+        for kubernetes in std::iter::once(None).chain(options.kubernetes.as_deref().map(Some)) {
+            let (name, plane) = start(&binnacle, kubernetes, nodes, &data).await?;
+            let run = Run { load: Load::new(connect(&plane)?, &options, nodes), plane };
+            println!("\n{name}: {nodes} nodes, {}\n", run.load);
+            println!(
+                "| phase | s | CPU s | CPU ms per object | RSS MiB | peak | disk MiB | p99 of a write beside it, ms |"
+            );
+            println!("|---|---:|---:|---:|---:|---:|---:|---:|");
+            let cost = run.measure(&options, kubernetes.is_none().then_some(&binnacle)).await;
+            costs.push(cost.with_context(|| format!("{name} with {nodes} nodes"))?);
+        }
+    }
+    if let Some(path) = &options.svg {
+        let note =
+            format!("{} x {}, {} pods a node", machine.processors, machine.processor, options.pods_per_node);
+        std::fs::write(path, plot::svg("What a pod of a Deployment costs", &[note], "", &panels(&costs)))
+            .with_context(|| format!("writing {}", path.display()))?;
+    }
+    Ok(())
+}
+
+async fn start(
+    binnacle: &System,
+    kubernetes: Option<&Path>,
+    nodes: usize,
+    data: &Path,
+) -> anyhow::Result<(String, Plane)> {
+    let Some(folder) = kubernetes else {
+        let plane = Plane::start(&Parts::Together(binnacle.clone()), nodes, data).await?;
+        return Ok((binnacle.version.clone(), plane));
+    };
+    let server = System::find("kube", &folder.join("kube-apiserver"), &[])?;
+    let store = System::find("etcd", &folder.join("etcd"), &[])?;
+    let name = format!("{} with {}", server.version, store.version);
+    let mut plane = Plane::start(&Parts::Separate { server, store }, 0, data).await?;
+    plane.add(&folder.join("kube-controller-manager"), &UNLIMITED, true)?;
+    plane.add(&folder.join("kube-scheduler"), &UNLIMITED, true)?;
+    plane.add(&binnacle.program, &["controllers", "--controllers=", &format!("--nodes={nodes}")], false)?;
+    Ok((name, plane))
+}
+
+fn connect(plane: &Plane) -> anyhow::Result<Client> {
+    Ok(Client::new(Transport::connect(plane.endpoint.clone())?, "bench"))
+}
+
+impl Run {
+    /// `binnacle` is set if the plane is ours; only that is restarted.
+    #[expect(clippy::print_stdout, reason = "the command's answer")]
+    async fn measure(mut self, options: &Options, binnacle: Option<&System>) -> anyhow::Result<Cost> {
+        let (load, pods) = (self.load.clone(), self.load.pods());
+        let rest = || async {
+            tokio::time::sleep(REST).await;
+            Ok(0)
+        };
+        self.phase("nodes register", load.wait_for_nodes()).await?;
+        let cpu = self.phase("pods start", load.create()).await?;
+        let created = load.created_pods().await?;
+        self.phase("rest", rest()).await?;
+        let cost = Cost {
+            system: usize::from(binnacle.is_none()),
+            pods: pods as f64,
+            cpu_ms: cpu.as_secs_f64() * 1000.0 / pods as f64,
+            memory_kib: self.plane.resident_bytes()? as f64 / 1024.0 / pods as f64,
+        };
+        for round in 0..options.rollouts {
+            self.phase("a tenth is replaced", load.roll(round)).await?;
+        }
+        if let Some(binnacle) = binnacle {
+            self.plane.restart(binnacle, load.nodes).await?;
+            self.load.client = connect(&self.plane)?;
+            println!("| ready after `kill -9` | {:.1} | | | | | | |", self.plane.ready_after.as_secs_f64());
+            self.phase("the time after it", rest()).await?;
+        }
+        let load = self.load.clone();
+        self.phase("namespaces are deleted", load.delete()).await?;
+        self.phase("rest", rest()).await?;
+        if options.crds > 0 {
+            self.phase("CRDs are established", load.define(options.crds)).await?;
+        }
+        println!("\n{created} pods were created for {pods}; each took {:.1} KiB at rest.", cost.memory_kib);
+        Ok(cost)
+    }
+
+    /// Prints a row, and returns the CPU time. `work` returns the number of its objects.
+    #[expect(clippy::print_stdout, reason = "the command's answer")]
+    async fn phase(
+        &mut self,
+        name: &str,
+        work: impl Future<Output = anyhow::Result<usize>>,
+    ) -> anyhow::Result<Duration> {
+        let (began, cpu_before, mut waits) = (Instant::now(), self.plane.cpu_time()?, Vec::new());
+        let probe = async {
+            loop {
+                let sent = Instant::now();
+                self.load.write_beside().await?;
+                waits.push(sent.elapsed());
+                self.plane.check_running()?;
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+        };
+        let objects = tokio::select! {
+            objects = work => objects,
+            failed = probe => failed,
+        };
+        let objects = objects.with_context(|| name.to_owned())?;
+        let (took_s, cpu) = (began.elapsed().as_secs_f64(), self.plane.cpu_time()? - cpu_before);
+        let cpu_s = cpu.as_secs_f64();
+        let each =
+            if objects == 0 { String::new() } else { format!("{:.2}", cpu_s * 1000.0 / objects as f64) };
+        let [resident, peak, disk] =
+            [self.plane.resident_bytes()?, self.plane.peak_bytes()?, self.plane.disk_bytes()]
+                .map(|bytes| bytes >> 20);
+        waits.sort_unstable();
+        let p99 =
+            waits.get(waits.len() * 99 / 100).map_or(String::new(), |wait| wait.as_millis().to_string());
+        println!("| {name} | {took_s:.1} | {cpu_s:.1} | {each} | {resident} | {peak} | {disk} | {p99} |");
+        Ok(cpu)
+    }
+}
+
+fn panels(costs: &[Cost]) -> [Panel; 2] {
+    let panel = |title: &str, value: fn(&Cost) -> f64| {
+        let lines = ["Binnacle", "Kubernetes"].into_iter().enumerate().map(|(system, name)| {
+            let own = costs.iter().filter(|cost| cost.system == system);
+            let mut points: Vec<_> = own.map(|cost| (cost.pods, value(cost))).collect();
+            points.sort_by(|left, right| left.0.total_cmp(&right.0));
+            Line { name: name.to_owned(), system, work: 0, points }
+        });
+        Panel { title: title.to_owned(), lines: lines.filter(|line| !line.points.is_empty()).collect() }
+    };
+    [
+        panel("ms of CPU until it runs, by number of pods", |cost| cost.cpu_ms),
+        panel("KiB of memory at rest, by number of pods", |cost| cost.memory_kib),
+    ]
+}
