@@ -67,6 +67,10 @@ impl Handle {
         Handle { parts: Arc::new(parts) }
     }
 
+    pub(crate) fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
     pub fn identity(&self) -> Identity {
         self.parts.cluster.config.identity
     }

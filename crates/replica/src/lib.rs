@@ -91,7 +91,7 @@ pub use peers::{DiscoverError, Discovered, LinkError, discover};
 pub use proposer::{Prepared, ProposeError};
 pub use read_index::ReadError;
 pub use scrub::ScrubPace;
-pub use start::start;
+pub use start::{reopen_peer_ports, start};
 pub use start_error::{Inconsistent, StartError};
 pub use state::RestoreError;
 pub use state_file::StateFileError;

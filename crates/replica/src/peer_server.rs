@@ -49,13 +49,13 @@ const VOTES_LOST_TEXT: &str = "the member may have forgotten a vote and follows 
 type Frames = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 type Answered<T> = Result<Response<T>, Status>;
 
-/// Serves until the member stops, then gives open streams a moment to end.
+/// Serves until the port is closed or the member stops, then gives open streams a moment to end.
 pub(crate) async fn serve(service: Service, listener: Box<dyn Listener>) {
     let (cluster, shutdown) = (service.cluster.clone(), service.shutdown.clone());
     let (direct, tasks) = (service.clone(), service.tasks.clone());
-    let (tls, dead_after) = (cluster.config.peer_tls.as_ref(), cluster.config.answer_timeout());
+    let (tls, dead_after) = (cluster.peers.tls.lock().clone(), cluster.config.answer_timeout());
     let incoming =
-        connect::accept(listener, tls, dead_after, tasks.clone(), shutdown.clone(), move |stream| {
+        connect::accept(listener, tls.as_ref(), dead_after, tasks.clone(), shutdown.clone(), move |stream| {
             tasks.spawn_isolated("direct stream", direct.clone().serve_direct(stream));
         });
     let service = PeerServer::new(service)

@@ -63,7 +63,8 @@ type Client = PeerClient<Channel>;
 pub(crate) struct Peers {
     identity: Identity,
     network: Arc<dyn Network>,
-    tls: Option<PeerTls>,
+    /// For links that are made from now on.
+    pub tls: Mutex<Option<PeerTls>>,
     /// `Config::answer_timeout`.
     pub answer_timeout: Duration,
     links: Mutex<HashMap<u64, Arc<Link>>>,
@@ -99,7 +100,7 @@ impl Peers {
         Arc::new(Peers {
             identity,
             network,
-            tls,
+            tls: Mutex::new(tls),
             answer_timeout,
             links: Mutex::default(),
             meters: Meters::default(),
@@ -126,8 +127,8 @@ impl Peers {
         }
         let meter = Arc::new(Meter::default());
         meter.belongs_to(self.meters.of(id));
-        let (urls, tls) = (&node.peer_urls, self.tls.as_ref());
-        let connector = Connector::new(&self.network, urls, tls, self.answer_timeout, meter)?;
+        let (urls, tls) = (&node.peer_urls, self.tls.lock().clone());
+        let connector = Connector::new(&self.network, urls, tls.as_ref(), self.answer_timeout, meter)?;
         let link = Arc::new(Link {
             urls: urls.clone(),
             data: client(&connector),

@@ -10,16 +10,21 @@ mod recover;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::config::{Config, PeerTls};
 use crate::environment::{self, Listener, Network};
 use crate::handle::Handle;
 use crate::start_error::StartError;
 pub(crate) use open::{first_entry, first_membership};
 pub(crate) use recover::{RecoveredMember, recover};
+
+/// A port is free once the task that accepts on it has seen that it is closed.
+const REBIND_PAUSE: Duration = Duration::from_millis(10);
+const REBIND_ATTEMPTS_MAX: usize = 300;
 
 /// Starts a member. Returns when it serves its peers; the election of a leader may take longer.
 pub fn start(config: Config, shutdown: CancellationToken) -> BoxFuture<'static, Result<Handle, StartError>> {
@@ -52,6 +57,30 @@ async fn start_unboxed(config: Config, shutdown: CancellationToken) -> Result<Ha
     };
     let recovered = recover::recover_opened(&config, data_dir.clone(), opened).await?;
     assemble::assemble(config, data_dir, listeners, recovered, shutdown.child_token()).await
+}
+
+/// Closes the peer ports and listens on `addresses` instead. For a member without peers: its links are not made again.
+/// It must be called on the member's runtime.
+pub async fn reopen_peer_ports(
+    member: &Handle,
+    addresses: &[SocketAddr],
+    tls: Option<PeerTls>,
+) -> Result<(), StartError> {
+    let parts = member.parts();
+    let next = parts.lifetime.shutdown.child_token();
+    std::mem::replace(&mut *parts.lifetime.peer_ports.lock(), next).cancel();
+    let mut attempts = 0;
+    let listeners = loop {
+        tokio::time::sleep(REBIND_PAUSE).await;
+        attempts += 1;
+        match bind(&*parts.cluster.config.surroundings.network, addresses).await {
+            Err(StartError::PortInUse { .. }) if attempts < REBIND_ATTEMPTS_MAX => {}
+            bound => break bound?,
+        }
+    };
+    *parts.cluster.peers.tls.lock() = tls;
+    assemble::serve_peers(parts, listeners, Arc::default());
+    Ok(())
 }
 
 async fn listen(config: &Config) -> Result<Vec<Box<dyn Listener>>, StartError> {

@@ -62,7 +62,7 @@ pub use discovery::DiscoveryError;
 pub use etcd_dir::{EtcdDirError, LogError, own_data_dir};
 pub use flags::{FlagError, Flags};
 pub use jwt::{Jwt, JwtError};
-pub use member::{RunError, StartError, Store, start, start_with_backup};
+pub use member::{Ports, RunError, StartError, Store, start, start_with_backup};
 pub use metrics::read_descriptors;
 pub use serve::ListenError;
 pub use tls::TlsError;

@@ -3,10 +3,11 @@
 //! Start: certificates, listeners, discovery, identity, replica, services, client port. Stop: no new requests,
 //! running requests end, leadership is handed over, the replica closes its files.
 
+mod ports;
+
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use mvcc::{Caller, Command, MemberAttributes};
 use replica::{Handle, PeerTls};
 use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
@@ -25,11 +26,10 @@ use crate::{
     tls::{self, TlsError},
     url::Url,
 };
+pub use ports::Ports;
 
 /// How long running requests may take at shutdown.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Pause between attempts to publish this member's name and client URLs.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(200);
 /// Pause between checks whether the member can answer a linearizable read.
 const READY_PAUSE: Duration = Duration::from_millis(10);
 
@@ -64,9 +64,7 @@ pub struct Store {
     client_urls: Vec<Url>,
     shutdown: CancellationToken,
     background: Tasks,
-    /// Listeners and connections.
-    serving: Tasks,
-    stop_serving: CancellationToken,
+    ports: Ports,
 }
 
 /// Starts a member, which runs until `shutdown`. It answers requests once a leader is known: see [`Store::ready`].
@@ -91,8 +89,7 @@ async fn start_unboxed(
 ) -> Result<Store, StartError> {
     config.check()?;
     sign_own(&mut config)?;
-    let client_tls =
-        config.client_tls.as_ref().map(|files| tls::server(files, &config.tls_rules, true)).transpose()?;
+    let client_tls = ports::client_tls(&config)?;
     let peer_tls = peer_tls(&config)?;
     let listeners = listen(&config).await?;
     let client_urls: Vec<Url> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
@@ -146,17 +143,16 @@ async fn start_unboxed(
     let context = Arc::new(Context::new(handle.clone(), past, config, shutdown.clone()));
     let internals = Internals { context: context.clone(), handle };
     let services = Services::new(context.clone());
-    let background = background(&internals);
-    let stop_serving = CancellationToken::new();
-    let serving =
-        serve::serve(internals.clone(), services.clone(), listeners, client_tls, stop_serving.clone());
+    let ports = Ports::new(&internals, &services);
+    let background = background(&internals, &ports);
+    ports.serve(&context.config, listeners, client_tls);
     tracing::info!(
         member_id = %format!("{:x}", identity.member_id),
         cluster_id = %format!("{:x}", identity.cluster_id),
         client_urls = %urls_text(&client_urls),
         "member started"
     );
-    Ok(Store { internals, services, client_urls, shutdown, background, serving, stop_serving })
+    Ok(Store { internals, services, client_urls, shutdown, background, ports })
 }
 
 fn peer_tls(config: &Config) -> Result<Option<PeerTls>, TlsError> {
@@ -205,16 +201,16 @@ async fn listen(config: &Config) -> Result<Vec<Listener>, ListenError> {
 }
 
 /// Starts the background tasks, which end at shutdown.
-fn background(internals: &Internals) -> Tasks {
+fn background(internals: &Internals, ports: &Ports) -> Tasks {
     let Internals { context, handle } = internals.clone();
     let tasks = context.tasks.group();
     tasks.spawn("watch hub", async move {
         context.hub.run(handle, &context.config.surroundings, context.shutdown.clone()).await;
     });
-    let publisher = internals.clone();
+    let (publisher, ports) = (internals.clone(), ports.clone());
     tasks.spawn("member attributes", async move {
         tokio::select! {
-            () = publish(&publisher) => {}
+            () = publish(&publisher, &ports) => {}
             () = publisher.context.shutdown.cancelled() => {}
         }
     });
@@ -230,25 +226,9 @@ fn background(internals: &Internals) -> Tasks {
 }
 
 /// Publishes this member's name and client URLs until the cluster knows them, then reports readiness.
-async fn publish(internals: &Internals) {
+async fn publish(internals: &Internals, ports: &Ports) {
     let Internals { context, handle } = internals;
-    let client_urls: Vec<String> = context.config.advertise_client_urls.iter().map(Url::to_string).collect();
-    let attributes = MemberAttributes {
-        member: context.identity.member_id,
-        name: context.config.name.clone(),
-        client_urls,
-    };
-    loop {
-        let known = handle.read(|store, _| store.member_attributes(attributes.member) == Some(&attributes));
-        if known {
-            break;
-        }
-        match handle.propose(Caller::System, Command::MemberAttributes(attributes.clone())).await {
-            Ok(_) => break,
-            Err(error) => tracing::debug!(%error, "failed to publish the member attributes, retrying"),
-        }
-        tokio::time::sleep(PUBLISH_PAUSE).await;
-    }
+    ports.publish().await;
     // Operators who restart members one by one wait for this report before they restart the next one.
     while handle.is_new_here() {
         tokio::time::sleep(READY_PAUSE).await;
@@ -271,6 +251,10 @@ impl Store {
         self.internals.context.past.clone()
     }
 
+    pub fn ports(&self) -> Ports {
+        self.ports.clone()
+    }
+
     /// The services, for calls in this process.
     pub fn routes(&self) -> Routes {
         self.services.routes()
@@ -281,7 +265,7 @@ impl Store {
         self.services.client()
     }
 
-    /// Client URLs of this member. A port of 0 is replaced by the real one.
+    /// Client URLs of this member at its start. A port of 0 is replaced by the real one.
     pub fn client_urls(&self) -> &[Url] {
         &self.client_urls
             [..self.internals.context.config.listen_client_urls.len().min(self.client_urls.len())]
@@ -309,10 +293,10 @@ impl Store {
             reason = self.internals.handle.fatal() => Some(reason.to_string()),
             failure = self.background.failed() => Some(failure.to_string()),
         };
-        self.stop_serving.cancel();
+        self.ports.stop.cancel();
         // After a fatal error, this ends watch streams and background tasks.
         self.shutdown.cancel();
-        if tokio::time::timeout(DRAIN_TIME_MAX, self.serving.wait()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIME_MAX, self.ports.serving.wait()).await.is_err() {
             tracing::warn!("the member stopped before all running requests ended");
         }
         self.internals.context.past.finish_backup().await;
@@ -321,7 +305,7 @@ impl Store {
             None => self.internals.handle.transfer_leadership_and_stop().await,
             Some(_) => self.internals.handle.stop().await,
         }
-        for tasks in [&self.background, &self.serving, &self.internals.context.tasks] {
+        for tasks in [&self.background, &self.ports.serving, &self.internals.context.tasks] {
             tasks.abort();
             tasks.wait().await;
         }

@@ -131,23 +131,20 @@ struct Client {
     unfinished: Arc<Unfinished>,
 }
 
-/// Serves until `stop`. The returned tasks end with the last connection.
+/// Serves until `stop`. The `tasks` end with the last connection.
 pub(crate) fn serve(
     internals: Internals,
     services: Services,
     listeners: Vec<Listener>,
     tls: Option<Arc<Reloading<ServerConfig>>>,
+    certificate_users: bool,
+    tasks: Tasks,
     stop: CancellationToken,
-) -> Tasks {
+) {
     let server = Arc::new(Server {
-        certificate_users: internals
-            .context
-            .config
-            .client_tls
-            .as_ref()
-            .is_some_and(|tls| tls.client_cert_auth),
+        certificate_users,
         http: HttpService::new(internals.clone(), services.clone()),
-        tasks: internals.context.tasks.group(),
+        tasks,
         context: internals.context,
         services,
         tls,
@@ -160,7 +157,6 @@ pub(crate) fn serve(
     for listener in listeners {
         server.tasks.spawn_until("client port", &server.stop, accept(server.clone(), listener));
     }
-    server.tasks.clone()
 }
 
 /// The limit of open files, less a reserve.

@@ -16,6 +16,8 @@ use crate::peer_server::SnapshotReceiver;
 /// What must end when a member stops: its tasks, and everything that writes to its data directory.
 pub(crate) struct Lifetime {
     pub shutdown: CancellationToken,
+    /// A child of `shutdown` that closes the peer ports.
+    pub peer_ports: Mutex<CancellationToken>,
     pub tasks: Tasks,
     pub flusher: Flusher,
     pub log_owner: LogOwner,

@@ -169,8 +169,9 @@ pub(super) async fn assemble(
         tasks: tasks.clone(),
         last: Arc::default(),
     });
+    let (peer_ports, stopping) = (Mutex::new(shutdown.child_token()), Mutex::default());
     let lifetime =
-        Lifetime { shutdown, tasks, flusher, log_owner, snapshots, data_dir, stopping: Mutex::default() };
+        Lifetime { shutdown, peer_ports, tasks, flusher, log_owner, snapshots, data_dir, stopping };
     let parts = Parts {
         cluster,
         storage,
@@ -189,8 +190,12 @@ pub(super) async fn assemble(
     Ok(Handle::new(parts))
 }
 
-fn serve_peers(parts: &Parts, listeners: Vec<Box<dyn Listener>>, removed_by_force: Arc<BTreeSet<u64>>) {
-    let Lifetime { tasks, shutdown, snapshots, .. } = &parts.lifetime;
+pub(super) fn serve_peers(
+    parts: &Parts,
+    listeners: Vec<Box<dyn Listener>>,
+    removed_by_force: Arc<BTreeSet<u64>>,
+) {
+    let Lifetime { tasks, peer_ports, snapshots, .. } = &parts.lifetime;
     for listener in listeners {
         let service = peer_server::Service {
             cluster: parts.cluster.clone(),
@@ -205,7 +210,7 @@ fn serve_peers(parts: &Parts, listeners: Vec<Box<dyn Listener>>, removed_by_forc
             counters: parts.counters.clone(),
             tickets: Arc::default(),
             tasks: tasks.clone(),
-            shutdown: shutdown.clone(),
+            shutdown: peer_ports.lock().clone(),
         };
         tasks.spawn("peer port", peer_server::serve(service, listener));
     }
