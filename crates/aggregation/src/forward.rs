@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiconfig::Config;
+use apiconfig::reloading_file::ReloadingFile;
 use apimachinery::kinds::Resource;
 use apimachinery::kinds::custom::has_condition;
 use apimachinery::status::Status;
@@ -41,7 +42,7 @@ pub struct Aggregation {
     pub(crate) registry: Arc<Registry>,
     proxies: Arc<Proxies>,
     /// By the name of the APIService, with the `spec` and the route for which each was created.
-    pub(crate) endpoints: Mutex<HashMap<String, (Value, Option<Route>, Endpoint)>>,
+    pub(crate) endpoints: Mutex<HashMap<String, (Value, Option<Route>, ReloadingFile<Endpoint>)>>,
     pub(crate) remote_apis: Mutex<Arc<RemoteApis>>,
     /// Notified if a server did not answer, so that its availability is checked at once.
     pub(crate) recheck: Notify,
@@ -86,24 +87,19 @@ impl Aggregation {
     /// The server of an APIService.
     pub(crate) fn endpoint(&self, service: &Value) -> Result<Endpoint, outbound::ConfigError> {
         let (name, spec) = (meta::of(service).name(), APIService::of(service).spec());
-        let (config, webhooks, backend) =
-            (self.registry.config(), self.registry.cacher().webhooks(), backend(spec));
-        let route = webhooks.route(&backend);
+        let route = self.registry.cacher().webhooks().route(&backend(spec));
         if let Some((known, known_route, endpoint)) = self.endpoints.lock().get(name)
             && (known, *known_route) == (spec.json(), route)
         {
-            return Ok(endpoint.clone());
+            return Ok(Endpoint::clone(&endpoint.get()));
         }
-        let options = options(config, spec)?;
-        let endpoint = match route {
-            Some(Route::To { address, verifies }) => {
-                let options = if verifies { options } else { Options { trust: Trust::Anyone, ..options } };
-                Endpoint::of_service(backend, "", &outbound::resolve_to(address), options)?
-            }
-            _ => Endpoint::of_service(backend, "", webhooks.resolver(), options)?
-                .through(config.egress.cluster.as_ref()),
-        };
-        self.endpoints.lock().insert(name.to_owned(), (spec.json().clone(), route, endpoint.clone()));
+        // The server checks our certificate with each request, so connections with an earlier one must not be kept.
+        let files = self.registry.config().proxy_client_cert_file.iter().cloned().collect();
+        let (registry, service) = (self.registry.clone(), service.clone());
+        let reloading =
+            ReloadingFile::new(files, move || connect(&registry, APIService::of(&service).spec(), route))?;
+        let endpoint = Endpoint::clone(&reloading.get());
+        self.endpoints.lock().insert(name.to_owned(), (spec.json().clone(), route, reloading));
         Ok(endpoint)
     }
 
@@ -150,6 +146,23 @@ impl Aggregation {
     pub fn remote_apis(&self) -> Arc<RemoteApis> {
         self.remote_apis.lock().clone()
     }
+}
+
+fn connect(
+    registry: &Registry,
+    spec: APIServiceSpec<'_>,
+    route: Option<Route>,
+) -> Result<Endpoint, outbound::ConfigError> {
+    let (config, backend) = (registry.config(), backend(spec));
+    let options = options(config, spec)?;
+    Ok(match route {
+        Some(Route::To { address, verifies }) => {
+            let options = if verifies { options } else { Options { trust: Trust::Anyone, ..options } };
+            Endpoint::of_service(backend, "", &outbound::resolve_to(address), options)?
+        }
+        _ => Endpoint::of_service(backend, "", registry.cacher().webhooks().resolver(), options)?
+            .through(config.egress.cluster.as_ref()),
+    })
 }
 
 /// The options of an endpoint, except its service.

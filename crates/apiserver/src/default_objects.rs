@@ -213,7 +213,8 @@ async fn ensure_once(server: &ApiServer) -> Result<(), EnsureError> {
     }
     let authentication = async { skip_unreadable(ensure_authentication(server).await) };
     let service = async {
-        skip_unreadable(kubernetes_service::ensure(server.registry()).await.map_err(EnsureError::Service))
+        let ensured = kubernetes_service::ensure(server.registry(), server.config().advertised()).await;
+        skip_unreadable(ensured.map_err(EnsureError::Service))
     };
     tokio::try_join!(authentication, service).map(|_| ())
 }

@@ -171,6 +171,8 @@ impl ApiServer {
         let certificates = session
             .peer_certificates()
             .map(|chain| chain.iter().map(|one| one.clone().into_owned()).collect());
+        let leaf = session.peer_certificates().and_then(<[_]>::first);
+        let _listed = leaf.map(|leaf| self.list_client_certificate(leaf));
         let leave = drain.child_token();
         let origin = Arc::new(Origin::network(peer, certificates.unwrap_or_default(), leave.clone()));
         let server = self.clone();

@@ -88,6 +88,8 @@ async fn start_unboxed(
         system_objects_created: CancellationToken::new(),
         mounted: OnceLock::new(),
         history: OnceLock::new(),
+        advertised: tokio::sync::watch::Sender::new(config.advertise_address),
+        client_certificates: parking_lot::Mutex::default(),
     }));
     tokio::select! {
         ensured = default_objects::ensure(&server) => ensured?,
@@ -109,8 +111,15 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
         });
     }
     keep_running(server, "default objects", |server, _| default_objects::create_system_objects(server));
-    keep_running(server, OWN_SERVICE, |server, stop| {
-        poststart::kubernetes_service::run(server.0.registry.clone(), stop)
+    keep_running(server, OWN_SERVICE, |server, stop| async move {
+        let mut advertised = server.0.advertised.subscribe();
+        loop {
+            let address = *advertised.borrow_and_update();
+            tokio::select! {
+                () = poststart::kubernetes_service::run(server.0.registry.clone(), address, stop.clone()) => return,
+                Ok(()) = advertised.changed() => {}
+            }
+        }
     });
     keep_running(server, ADDRESS_REPAIR, |server, stop| {
         poststart::ip_addresses::run(server.0.registry.clone(), stop)

@@ -1,6 +1,7 @@
 //! The layers of a running server. Only the chain and the endpoints see them all; no layer sees this.
 
-use std::sync::{Arc, OnceLock};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock, Weak};
 
 use aggregation::Aggregation;
 use apiconfig::Config;
@@ -12,10 +13,12 @@ use auth::authn::Authenticator;
 use auth::authz::Authorizer;
 use flowcontrol::FlowControl;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use proxy::Proxies;
 use registry::Registry;
 use storage::Cacher;
 use supervise::Tasks;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::cors::Cors;
@@ -45,6 +48,10 @@ pub(crate) struct Layers {
     pub(crate) system_objects_created: CancellationToken,
     pub(crate) mounted: OnceLock<(&'static str, Handler)>,
     pub(crate) history: OnceLock<Box<dyn KeyHistory>>,
+    /// `Config::advertise_address`, unless `advertise` has replaced it.
+    pub(crate) advertised: watch::Sender<Option<IpAddr>>,
+    /// Those of closed connections are removed when the list is full.
+    pub(crate) client_certificates: Mutex<Vec<Weak<[u8]>>>,
 }
 
 /// Answers the requests below a prefix; see [`ApiServer::mount`].
@@ -58,6 +65,7 @@ pub struct MountedRequest {
     /// Without the prefix.
     pub path: String,
     pub user: String,
+    pub groups: Vec<String>,
     /// Null if there is none. The audit log has neither it nor the response.
     pub body: Value,
 }
@@ -71,6 +79,37 @@ impl ApiServer {
     /// Gives every stored kind the subresource `history`. Only the first call counts.
     pub fn serve_history(&self, store: Box<dyn KeyHistory>) {
         self.0.history.get_or_init(|| store);
+    }
+
+    /// Replaces `Config::advertise_address` while the server runs.
+    pub fn advertise(&self, address: IpAddr) {
+        self.0.advertised.send_replace(Some(address));
+    }
+
+    /// The certificate, in DER, that the client of each open connection has shown. It has not been verified.
+    pub fn client_certificates(&self) -> Vec<Arc<[u8]>> {
+        self.0.client_certificates.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Lists the certificate as long as the returned value is kept.
+    pub(crate) fn list_client_certificate(&self, der: &[u8]) -> Arc<[u8]> {
+        let (certificate, mut listed) = (Arc::from(der), self.0.client_certificates.lock());
+        if listed.len() == listed.capacity() {
+            listed.retain(|other| other.strong_count() > 0);
+            let open = listed.len();
+            listed.reserve(open);
+        }
+        listed.push(Arc::downgrade(&certificate));
+        certificate
+    }
+
+    /// `host:port` in the URLs that name this server.
+    pub(crate) fn external_address(&self) -> String {
+        let (config, advertised) = (self.config(), *self.0.advertised.borrow());
+        match advertised.filter(|_| config.external_hostname.is_none()) {
+            Some(address) => SocketAddr::new(address, config.secure_port).to_string(),
+            None => config.external_address(),
+        }
     }
 
     /// Resolves when the system objects exist: APIServices, PriorityClasses, the ServiceCIDR, FlowSchemas.

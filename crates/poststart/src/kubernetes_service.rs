@@ -35,10 +35,11 @@ const ATTEMPTS: usize = 5;
 /// Source: upstream `DefaultEndpointReconcilerInterval`.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Creates again what a client has deleted. Runs until the server stops.
-pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
+/// Creates again what a client has deleted. Runs until the server stops. `given` is `--advertise-address`.
+pub async fn run(registry: Arc<Registry>, given: Option<IpAddr>, shutdown: CancellationToken) {
     let config = registry.config();
-    let (advertised, own) = (config.advertised(), registry.addresses().ranges().first_address());
+    let advertised = given.unwrap_or_else(|| config.advertised());
+    let own = registry.addresses().ranges().first_address();
     if config.publishes_endpoints && Family::of(advertised) != Family::of(own) && !advertised.is_loopback() {
         warn!(%advertised, service = %own, "pods cannot reach the Service kubernetes: the advertised address has another IP family");
     }
@@ -47,10 +48,10 @@ pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
     };
     let item = format!("{NAMESPACE}/{NAME}");
     // Without --advertise-address, several API servers may have the same default address.
-    let holds_lease =
-        config.publishes_endpoints && config.advertise_address.is_some() && !advertised.is_loopback();
+    let holds_lease = config.publishes_endpoints && given.is_some() && !advertised.is_loopback();
     loop {
-        if holds_lease && let Some(Err(error)) = shutdown.run_until_cancelled(follow_leases(&registry)).await
+        if holds_lease
+            && let Some(Err(error)) = shutdown.run_until_cancelled(follow_leases(&registry, advertised)).await
         {
             warn!(%error, "failed to update the endpoints of the Service kubernetes, retrying");
         }
@@ -65,16 +66,17 @@ pub async fn run(registry: Arc<Registry>, shutdown: CancellationToken) {
         let lacks_endpoints =
             lacks("", "endpoints", &item) || lacks("discovery.k8s.io", "endpointslices", &item);
         if (lacks("", "services", &item) || config.publishes_endpoints && lacks_endpoints)
-            && let Err(error) = ensure(&registry).await
+            && let Err(error) = ensure(&registry, advertised).await
         {
             warn!(%error, "failed to create the Service kubernetes, retrying");
         }
     }
 }
 
-async fn follow_leases(registry: &Registry) -> Result<(), Status> {
-    let living = leases::renew(registry.storage(), registry.config().advertised()).await?;
-    ensure_without(registry, &|address| !address.parse().is_ok_and(|address| living.contains(&address))).await
+async fn follow_leases(registry: &Registry, own: IpAddr) -> Result<(), Status> {
+    let living = leases::renew(registry.storage(), own).await?;
+    let is_gone = |address: &str| !address.parse().is_ok_and(|address| living.contains(&address));
+    ensure_without(registry, own, &is_gone).await
 }
 
 pub(crate) fn service_cidr(ranges: &ServiceRanges) -> Value {
@@ -113,19 +115,18 @@ pub async fn ensure_range(registry: &Registry) -> Result<(), Status> {
     create_or_update(registry, find(GROUP, "servicecidrs")?, service_cidr(flag), &complete).await
 }
 
-pub async fn ensure(registry: &Registry) -> Result<(), Status> {
-    let own = registry.config().advertised();
+pub async fn ensure(registry: &Registry, own: IpAddr) -> Result<(), Status> {
     // A loopback address is usable only while all members run on one machine.
     let is_loopback = |text: &str| text.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    ensure_without(registry, &|address| is_loopback(address) && !own.is_loopback()).await
+    ensure_without(registry, own, &|address| is_loopback(address) && !own.is_loopback()).await
 }
 
 /// Tells which addresses of other servers must go.
 type IsGone<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
-async fn ensure_without(registry: &Registry, is_gone: IsGone<'_>) -> Result<(), Status> {
+async fn ensure_without(registry: &Registry, own: IpAddr, is_gone: IsGone<'_>) -> Result<(), Status> {
     let config = registry.config();
-    let address = config.advertised().to_string();
+    let address = own.to_string();
     let port = config.secure_port;
     let node_port = config.kubernetes_service_node_port;
     let service = json!({
@@ -189,7 +190,7 @@ async fn ensure_without(registry: &Registry, is_gone: IsGone<'_>) -> Result<(), 
         Some(new)
     };
     let endpoints = create_or_update(registry, find("", "endpoints")?, endpoints, &complete);
-    tokio::try_join!(service, endpoints, ensure_slice(registry, &address, port, is_gone)).map(|_| ())
+    tokio::try_join!(service, endpoints, ensure_slice(registry, own, port, is_gone)).map(|_| ())
 }
 
 /// The service of type NodePort with this port, or without one of type ClusterIP; `None` if it is so already.
@@ -214,15 +215,16 @@ fn with_node_port(service: &Value, node_port: Option<u16>) -> Option<Value> {
 /// A slice has one family and one list of ports, so a member that differs from the first one needs its own slice.
 async fn ensure_slice(
     registry: &Registry,
-    address: &str,
+    own: IpAddr,
     port: u16,
     is_gone: IsGone<'_>,
 ) -> Result<(), Status> {
+    let address: &str = &own.to_string();
     let slices = find("discovery.k8s.io", "endpointslices")?;
     let slice = |name: &str| {
         json!({
             "metadata": {"name": name, "labels": {"kubernetes.io/service-name": NAME}},
-            "addressType": Family::of(registry.config().advertised()).name(),
+            "addressType": Family::of(own).name(),
             "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
             "endpoints": [{"addresses": [address], "conditions": {"ready": true}}],
         })

@@ -43,7 +43,9 @@ impl Kubelets {
         };
         let unverified = make(Trust::Anyone)?;
         let authority = config.kubelet_certificate_authority.clone();
-        let verified = ReloadingFile::new(authority.iter().cloned().collect(), move || match &authority {
+        // A new endpoint has no connections that were made with the earlier certificate.
+        let files = authority.iter().chain(&config.kubelet_client_certificate).cloned().collect();
+        let verified = ReloadingFile::new(files, move || match &authority {
             // As upstream: without a CA, any certificate of a kubelet is accepted.
             None => make(Trust::Anyone),
             Some(path) => make(Trust::Authorities(fs::read(path).map_err(|error| ConfigError::File {

@@ -51,7 +51,7 @@ pub(crate) fn serve(
     }
     let document = match (core, rest) {
         (true, []) => {
-            let address = server.config().external_address();
+            let address = server.external_address();
             return Ok(response::json(StatusCode::OK, &documents::versions(catalog, &address)));
         }
         (false, []) => documents.get(catalog, Key::Groups, || text(&documents::groups(catalog))),

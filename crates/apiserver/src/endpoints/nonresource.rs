@@ -81,7 +81,8 @@ async fn call_mounted(
         bytes => serde_json::from_slice(bytes).map_err(|error| Status::bad_request(error.to_string()))?,
     };
     let (method, user) = (request.parts().method.clone(), request.caller().name.clone());
-    let answer = handler(MountedRequest { server: server.clone(), method, path, user, body }).await?;
+    let groups = request.caller().groups.clone();
+    let answer = handler(MountedRequest { server: server.clone(), method, path, user, groups, body }).await?;
     Ok(response::json(StatusCode::OK, &answer))
 }
 
@@ -109,7 +110,7 @@ fn issuer(server: &ApiServer) -> Result<Response<Body>, Status> {
         return Ok(response::page_not_found());
     };
     let config = server.config();
-    let own_uri = || format!("https://{}/openid/v1/jwks", config.external_address());
+    let own_uri = || format!("https://{}/openid/v1/jwks", server.external_address());
     let keys = server.authenticator().service_accounts().jwks();
     let algorithms: Vec<&serde_json::Value> =
         keys["keys"].as_array().into_iter().flatten().map(|key| &key["alg"]).collect();
