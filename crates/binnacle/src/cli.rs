@@ -17,6 +17,8 @@ use apimachinery::version::{Release, ReleaseError};
 use clap::{Args, Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 
+use crate::pki::rotation::Key;
+
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
 const HELP: &str = "\
 {about-with-newline}
@@ -62,6 +64,8 @@ pub(crate) enum Command {
     History(past::History),
     /// Bring back a deleted object with its dependents, a whole namespace, or keys
     Undelete(past::Undelete),
+    /// Replace the CA or the key of service accounts on all members, while the cluster runs
+    Rotate(Rotate),
     /// Show why a pod was placed on its node, or why it is pending
     Explain(Explain),
     /// Send the calls of webhooks and APIServices to a program on this machine, or skip them
@@ -140,7 +144,8 @@ pub(crate) struct Up {
     /// Where the store listens for peers [default: 127.0.0.1:2380]
     #[arg(long, value_parser = address)]
     pub(crate) peer: Option<SocketAddr>,
-    /// The IP address at which other machines reach this one. All ports then listen beyond loopback, with TLS
+    /// The IP address at which other machines reach this one. All ports then listen beyond loopback, with TLS.
+    /// For an `up` that runs already: `binnacle member advertise IP`
     #[arg(long, value_name = "IP", value_parser = own_address)]
     pub(crate) advertise: Option<IpAddr>,
     /// Become a member of the control plane whose API server has this URL. A folder that has joined ignores it
@@ -294,6 +299,12 @@ pub(crate) struct Member {
 pub(crate) enum MemberAction {
     /// Show each member's name, role and address
     List,
+    /// Let other machines reach a running `up`, as its --advertise would, and print the command with which two join
+    Advertise {
+        /// An address of the machine on which `up` runs
+        #[arg(value_name = "IP", value_parser = own_address)]
+        address: IpAddr,
+    },
     /// Print the command with which another machine joins
     Token {
         /// How many machines can join with it
@@ -360,6 +371,23 @@ pub(crate) struct NodeConfig {
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
+    #[command(flatten)]
+    pub(crate) access: Access,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The members first trust both keys, and then sign with the new one. The old one stays trusted \
+                        until --finish. After an interruption, the same command goes on."
+)]
+pub(crate) struct Rotate {
+    pub(crate) key: Key,
+    /// Drop the old key of the rotation that is under way, unless somebody is seen to need it
+    #[arg(long)]
+    pub(crate) finish: bool,
+    /// Go through all phases and drop the old key, whoever needs it: for a key that has leaked
+    #[arg(long)]
+    pub(crate) now: bool,
     #[command(flatten)]
     pub(crate) access: Access,
 }

@@ -60,6 +60,7 @@ pub fn main() -> ExitCode {
         Command::Backup(options) => block_on(crate::backups::run(options)),
         Command::History(options) => block_on(crate::history::show(options)),
         Command::Undelete(options) => block_on(crate::history::undelete(options)),
+        Command::Rotate(options) => block_on(machines::rotate::run(options)),
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "restore") => {
             restore::store_restore(&forwarded.arguments[1..])
         }

@@ -61,6 +61,7 @@ const OF_STORE: Refused = &[
 const PATHS: &[&str] = &["-file", "-path", "config", "-authority"];
 
 /// The settings of the parts, before `up` adds its own.
+#[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) release: Release,
     pub(crate) apiserver: apiserver::Config,

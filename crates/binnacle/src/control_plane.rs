@@ -82,6 +82,7 @@ async fn run(
         Up { dir, nodes, controllers, emulated_version, api: any, store: any, peer: any, ..Up::default() };
     let up::Started { folder: _folder, kubeconfig, plan, member, .. } =
         up::start(&options, !is_temporary, stop).await?;
+    member.live.service.changes.refuse();
     let (api_url, store_url) = (plan.api_url(), plan.own_store_url());
     // Fails only if the start was given up, which also stops the member.
     drop(started.send(Places { kubeconfig, api_url, store_url }));

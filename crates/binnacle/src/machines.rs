@@ -4,6 +4,7 @@
 //! Not here: starting a member (member.rs), its promotion (member/membership.rs).
 
 // In each member.
+pub(crate) mod changes;
 mod health;
 pub(crate) mod roster;
 pub(crate) mod service;
@@ -13,8 +14,11 @@ pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod join;
 pub(crate) mod node_config;
+pub(crate) mod rotate;
 pub(crate) mod token;
 
 const PREFIX: &str = "/binnacle/v1/";
 const JOIN_PATH: &str = "/binnacle/v1/join";
 const HEALTH_PATH: &str = "/binnacle/v1/health";
+const ADVERTISE_PATH: &str = "/binnacle/v1/advertise";
+const ROTATE_PATH: &str = "/binnacle/v1/rotate";

@@ -6,6 +6,7 @@
 //! starting several members (local_cluster.rs).
 
 mod certificates;
+mod live;
 mod membership;
 mod settings;
 
@@ -15,16 +16,18 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, ensure};
 use kubeclient::{Client, Transport};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 pub(crate) use self::certificates::{issue_admin, write_kubeconfig};
+pub(crate) use self::live::{Live, RELOAD_TIME};
 pub(crate) use self::settings::{Plan, local_store};
 use crate::cli::MemberProcess;
 use crate::config_file::Parts;
+use crate::machines::changes::Changes;
 use crate::machines::roster::Roster;
-use crate::machines::service::Service;
+use crate::machines::service::{OwnStore, Service};
 use crate::pki::Pki;
 use crate::signals;
 
@@ -73,6 +76,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         rehearsal: Default::default(),
     };
     let member = Running::start(Arc::new(plan), &pki, &options.dir, stop.token()).await?;
+    member.live.service.changes.refuse();
     println!("{READY_PREFIX}{}", std::process::id());
     tokio::select! {
         () = stop.wait() => {}
@@ -86,6 +90,7 @@ pub(crate) struct Running {
     /// Cancelled when any part of the member ends.
     pub(crate) ended: CancellationToken,
     pub(crate) roster: Roster,
+    pub(crate) live: Live,
     shutdown: CancellationToken,
     store_ended: oneshot::Receiver<Result<()>>,
     /// Scheduler, controllers, and the renewal of certificates.
@@ -114,17 +119,7 @@ impl Running {
         let certificates = certificates::issue_all(&plan, pki)?;
         let StoreThread { started: store_started, ended: store_ended } =
             start_store(&plan, plan.store_config(&certificates)?, shutdown.clone(), ended.clone())?;
-        let controllers = controllers::Config {
-            identity: plan.name.clone(),
-            alone: plan.is_alone(),
-            root_ca_pem: Some(
-                std::fs::read_to_string(pki.trust_anchor()).context("cannot read the CA certificate")?,
-            ),
-            signer: Some(pki.signer()?.into()),
-            controllers: plan.controllers.clone(),
-            pod_ranges: plan.parts.pod_ranges.clone(),
-            ..controllers::Config::default()
-        };
+        let controllers = live::controllers(&plan, pki)?;
         let serving = CancellationToken::new();
         let config = plan.apiserver_config(pki, &certificates, log_dir)?;
         let tls = apiserver::server_config(&config).context("cannot use the API server's certificate")?;
@@ -162,15 +157,15 @@ impl Running {
             name: plan.name.clone(),
             roster: roster.clone(),
             pki: pki.clone(),
-            store_url: plan.own_store_url(),
-            store_certificate: certificates.store.map(|(_, files)| files),
+            store: watch::Sender::new(own_store(&plan, certificates)),
+            changes: Changes::default(),
             data_dir: plan.data_dir.clone(),
             service_ranges: plan.service_ranges.clone(),
             simulated_nodes: plan.simulated_nodes,
             release: plan.parts.release,
         };
-        service.mount(&api);
         api.serve_history(Box::new(crate::past::OwnHistory(roster.past.history().clone())));
+        let live = Live::new(plan.clone(), controllers, service.mount(&api), &api, &serving);
         let api_ended = supervise::Tasks::new("member").spawn_with_result("API server", {
             // If the API server ends, the drop guard stops the other parts.
             let (api, serving, ended) = (api.clone(), serving.clone(), ended.clone());
@@ -183,12 +178,12 @@ impl Running {
         let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
         let set_up = ended.run_until_cancelled(plan.rehearsal.set_up(&admin, plan.simulated_nodes)).await;
         let (mut clients, parts) = (tokio::task::JoinSet::new(), ended.child_token());
-        start_scheduler(&plan, &api, &parts, &ended, &mut clients);
-        start_controllers(&plan, controllers, &api, &parts, &ended, &mut clients);
-        clients.spawn(certificates::renew(plan.clone(), pki.clone(), parts));
+        start_scheduler(&live, &api, &parts, &ended, &mut clients);
+        start_controllers(&live, &api, &parts, &ended, &mut clients);
+        clients.spawn(certificates::renew(live.plan.subscribe(), pki.clone(), parts));
         info!(member = plan.name, api = %plan.api, "ready to serve requests");
         unless_started.disarm();
-        let running = Running { ended, roster, shutdown, store_ended, clients, serving, api_ended };
+        let running = Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended };
         if let Some(Err(error)) = set_up {
             running.stop().await?;
             return Err(error);
@@ -210,14 +205,19 @@ impl Running {
             first_failure = first_failure.and(finished.unwrap_or_else(panicked));
         }
         self.serving.cancel();
+        let drained = futures_util::future::join(self.api_ended, self.live.listeners.wait());
         first_failure = first_failure.and(tokio::select! {
-            ended = self.api_ended => ended.unwrap_or_else(|_| Err(anyhow!("the API server panicked"))),
+            (ended, ()) = drained => ended.unwrap_or_else(|_| Err(anyhow!("the API server panicked"))),
             () = enough => Ok(()),
         });
         self.shutdown.cancel();
         let store = self.store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")));
         first_failure.and(store)
     }
+}
+
+fn own_store(plan: &Plan, certificates: certificates::Certificates) -> OwnStore {
+    OwnStore { url: plan.own_store_url(), certificate: certificates.store.map(|(_, files)| files) }
 }
 
 /// Receivers for notifications from the store's thread.
@@ -301,36 +301,40 @@ pub(crate) fn local_client(api: &apiserver::ApiServer, user: &str, groups: &[&st
 }
 
 fn start_scheduler(
-    plan: &Plan,
+    live: &Live,
     api: &apiserver::ApiServer,
     parts: &CancellationToken,
     ended: &CancellationToken,
     tasks: &mut tokio::task::JoinSet<Result<()>>,
 ) {
-    let config = scheduler::Config {
-        identity: plan.name.clone(),
-        alone: plan.is_alone(),
-        settings: plan.parts.scheduler.clone(),
-        ..scheduler::Config::default()
-    };
-    let (client, parts, ended) =
-        (local_client(api, "system:kube-scheduler", &[], "binnacle-scheduler"), parts.clone(), ended.clone());
+    let client = local_client(api, "system:kube-scheduler", &[], "binnacle-scheduler");
+    let scheduler = live::follow(live.plan.subscribe(), parts.clone(), move |plan, stop| {
+        let config = scheduler::Config {
+            identity: plan.name.clone(),
+            alone: plan.is_alone(),
+            settings: plan.parts.scheduler.clone(),
+            ..scheduler::Config::default()
+        };
+        scheduler::run(client.clone(), config, stop)
+    });
+    let ended = ended.clone();
     tasks.spawn(async move {
         let _guard = ended.drop_guard();
-        scheduler::run(client, config, parts).await;
+        scheduler.await;
         Ok(())
     });
 }
 
 fn start_controllers(
-    plan: &Plan,
-    config: controllers::Config,
+    live: &Live,
     api: &apiserver::ApiServer,
     parts: &CancellationToken,
     ended: &CancellationToken,
     tasks: &mut tokio::task::JoinSet<Result<()>>,
 ) {
-    let running = run_controllers(api, config, Some(plan.simulated_nodes), parts.clone());
+    let (api, nodes) = (api.clone(), live.plan().simulated_nodes);
+    let run = move |config, stop| run_controllers(&api, config, Some(nodes), stop);
+    let running = live::follow(live.controllers.subscribe(), parts.clone(), run);
     let ended = ended.clone();
     tasks.spawn(async move {
         let _guard = ended.drop_guard();

@@ -4,17 +4,19 @@
 //! - Valid certificates are never replaced, so a restart keeps every identity.
 //! - A leaf certificate is issued again if it expires within 30 days, lacks a name or address, does not match its
 //!   key, or was signed by another CA.
-//! - The CA is never replaced, because clients have copies of it. Administrators may install their own CA, also an
-//!   intermediate one, before the first start.
+//! - Only a rotation replaces the CA, because clients have copies of it. Administrators may install their own CA, also
+//!   an intermediate one, before the first start.
 //! - Keys are written with mode 0600.
 //!
 //! Not here: verifying certificates (apiserver's authn), kubeconfig files (kubeclient).
+
+pub(crate) mod rotation;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -32,6 +34,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use serde_json::json;
 
+use self::rotation::Key;
 use crate::folder::{self, write_atomically};
 
 const CA_NAME: &str = "binnacle-ca";
@@ -41,17 +44,24 @@ const FRONT_PROXY_DIR: &str = "front-proxy";
 const STORE_CA_NAME: &str = "binnacle-store-ca";
 const STORE_DIR: &str = "store";
 const ENCRYPTION_FILE: &str = "encryption.json";
+/// The CA's certificate as signed by the CA before it, and so on. It exists after a rotation.
+const CROSS_FILE: &str = "cross.crt";
 /// What all members of a control plane have in common, as far as it exists.
 const SHARED_FILES: &[&str] = &[
     "ca.key",
     "ca.crt",
+    CROSS_FILE,
     "root.crt",
     "sa.key",
     "front-proxy/ca.key",
     "front-proxy/ca.crt",
+    "front-proxy/cross.crt",
     "store/ca.key",
     "store/ca.crt",
+    "store/cross.crt",
     ENCRYPTION_FILE,
+    Key::Ca.journal(),
+    Key::ServiceAccountKey.journal(),
 ];
 const CA_VALIDITY_DAYS: i64 = 3650;
 const LEAF_VALIDITY_DAYS: i64 = 365;
@@ -61,9 +71,10 @@ const LEAF_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 /// A folder with `ca.crt`, `ca.key`, a `NAME.crt` / `NAME.key` pair per identity, and the other two CAs.
 pub(crate) struct Pki {
     dir: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
-    /// Appended to each leaf, so that peers that trust only the root can build the chain. Empty for a root CA.
-    chain_pem: String,
+    /// The folder of the cluster's CA, which has the journals of rotations.
+    root: PathBuf,
+    /// Held while files that belong together are read or written. The three CAs share it.
+    lock: Arc<Mutex<()>>,
 }
 
 /// The subject of a leaf certificate.
@@ -86,7 +97,9 @@ pub(crate) struct KeyPairFiles {
 impl Pki {
     /// Opens the folder and creates a CA if it has none.
     pub(crate) fn open_or_create(dir: &Path) -> Result<Pki> {
-        Pki::with_ca(dir, CA_NAME)
+        let pki = Pki { dir: dir.to_owned(), root: dir.to_owned(), lock: Arc::default() };
+        Key::ALL.into_iter().try_for_each(|key| pki.install(key))?;
+        pki.with_ca(dir, CA_NAME)
     }
 
     /// The CA of front proxies, which name the user of a request in headers. It is separate from the CA of clients, so
@@ -96,18 +109,18 @@ impl Pki {
         if !dir.join("ca.crt").exists() {
             // Members that share the folder may start at the same time: the first complete CA gets the name.
             let own = self.dir.join(format!("{FRONT_PROXY_DIR}.{}", std::process::id()));
-            Pki::with_ca(&own, FRONT_PROXY_CA_NAME)?;
+            self.with_ca(&own, FRONT_PROXY_CA_NAME)?;
             if let Err(error) = fs::rename(&own, &dir) {
                 fs::remove_dir_all(&own)?;
                 ensure!(dir.join("ca.crt").exists(), "cannot write {}: {error}", dir.display());
             }
         }
-        Pki::with_ca(&dir, FRONT_PROXY_CA_NAME)
+        self.with_ca(&dir, FRONT_PROXY_CA_NAME)
     }
 
     /// The CA of the store's members and clients. It is separate: a client of the store passes no authorization.
     pub(crate) fn store(&self) -> Result<Pki> {
-        Pki::with_ca(&self.dir.join(STORE_DIR), STORE_CA_NAME)
+        self.with_ca(&self.dir.join(STORE_DIR), STORE_CA_NAME)
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -131,6 +144,7 @@ impl Pki {
 
     /// The keys that a new member needs, by the names of their files.
     pub(crate) fn shared_files(&self) -> Result<BTreeMap<String, String>> {
+        let _locked = self.lock();
         let names = SHARED_FILES.iter().filter(|name| self.dir.join(name).exists());
         names.map(|name| Ok(((*name).to_owned(), read(&self.dir.join(name))?))).collect()
     }
@@ -141,7 +155,7 @@ impl Pki {
             let path = dir.join(name);
             let folder = path.parent().unwrap_or(dir);
             fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-            if name.ends_with(".crt") { write_public(&path, text)? } else { write_private(&path, text)? }
+            write_shared(&path, text)?;
         }
         let pki = Pki::open_or_create(dir)?;
         pki.sync()?;
@@ -155,7 +169,11 @@ impl Pki {
         )
     }
 
-    fn with_ca(dir: &Path, common_name: &str) -> Result<Pki> {
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_ca(&self, dir: &Path, common_name: &str) -> Result<Pki> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let (certificate_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
         if !certificate_path.exists() {
@@ -164,27 +182,53 @@ impl Pki {
             write_private(&key_path, &key.serialize_pem())?;
             write_public(&certificate_path, &certificate.pem())?;
         }
+        let pki = Pki { dir: dir.to_owned(), root: self.root.clone(), lock: self.lock.clone() };
+        pki.issuer()?;
+        Ok(pki)
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {
+        let (certificate_path, key_path) = (self.dir.join("ca.crt"), self.dir.join("ca.key"));
         let ca_pem = read(&certificate_path)?;
         let key = KeyPair::from_pem(&read(&key_path)?)
             .with_context(|| format!("{} is not a private key", key_path.display()))?;
         check_time(&certificate_path, &ca_pem)?;
-        let issuer = Issuer::from_ca_cert_pem(&ca_pem, key)
-            .with_context(|| format!("{} is not a CA certificate", certificate_path.display()))?;
-        let chain_pem = if dir.join("root.crt").exists() { ca_pem } else { String::new() };
-        Ok(Pki { dir: dir.to_owned(), issuer, chain_pem })
+        Issuer::from_ca_cert_pem(&ca_pem, key)
+            .with_context(|| format!("{} is not a CA certificate", certificate_path.display()))
     }
 
-    /// The CA certificate for clients: `root.crt` if the folder has an intermediate CA, else `ca.crt`.
-    pub(crate) fn trust_anchor(&self) -> PathBuf {
+    /// Appended to each leaf, for peers that trust only the root above this CA, or only a CA before it.
+    fn chain_pem(&self) -> Result<String> {
+        let path = self.dir.join(if self.dir.join("root.crt").exists() { "ca.crt" } else { CROSS_FILE });
+        if path.exists() { read(&path) } else { Ok(String::new()) }
+    }
+
+    /// Updates and returns a file with the trust anchor and, during a rotation, the other CA.
+    pub(crate) fn trusted(&self) -> Result<PathBuf> {
+        let (path, _locked) = (self.dir.join("trusted.crt"), self.lock());
+        write_public(&path, &self.with_other(Key::Ca, &self.trust_anchor())?)?;
+        Ok(path)
+    }
+
+    /// The same for the keys of service account tokens.
+    pub(crate) fn trusted_service_account_keys(&self) -> Result<PathBuf> {
+        let (path, _locked) = (self.dir.join("sa-trusted.key"), self.lock());
+        write_private(&path, &self.with_other(Key::ServiceAccountKey, &self.service_account_key()?)?)?;
+        Ok(path)
+    }
+
+    /// `root.crt` if the folder has an intermediate CA, else `ca.crt`.
+    fn trust_anchor(&self) -> PathBuf {
         let root = self.dir.join("root.crt");
         if root.exists() { root } else { self.dir.join("ca.crt") }
     }
 
     /// For the controllers, which sign certificates of kubelets.
     pub(crate) fn signer(&self) -> Result<controllers::Signer> {
+        let _locked = self.lock();
         let (certificate, key) = (read(&self.dir.join("ca.crt"))?, read(&self.dir.join("ca.key"))?);
         let signer = controllers::Signer::new(&certificate, &key).map_err(anyhow::Error::msg)?;
-        Ok(signer.with_chain(&self.chain_pem))
+        Ok(signer.with_chain(&self.chain_pem()?))
     }
 
     /// The key that signs service account tokens. The first member that starts creates it for all members that share
@@ -209,15 +253,19 @@ impl Pki {
             certificate: self.dir.join(format!("{}.crt", identity.file)),
             key: self.dir.join(format!("{}.key", identity.file)),
         };
+        let _locked = self.lock();
         if files.certificate.exists() && files.key.exists() && self.accepts(&files, identity).is_ok() {
             return Ok(files);
         }
         let key = KeyPair::generate()?;
-        let certificate = leaf_params(identity)?.signed_by(&key, &self.issuer)?;
+        let certificate = leaf_params(identity)?.signed_by(&key, &self.issuer()?)?;
         write_private(&files.key, &key.serialize_pem())?;
         // A machine that joins learns the CA from the handshake.
-        let anchor = if identity.dns_names.is_empty() { String::new() } else { read(&self.trust_anchor())? };
-        write_public(&files.certificate, &format!("{}{}{anchor}", certificate.pem(), self.chain_pem))?;
+        let anchors = match identity.dns_names.is_empty() {
+            true => String::new(),
+            false => self.with_other(Key::Ca, &self.trust_anchor())?,
+        };
+        write_public(&files.certificate, &format!("{}{}{anchors}", certificate.pem(), self.chain_pem()?))?;
         Ok(files)
     }
 
@@ -318,6 +366,11 @@ pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
     write_atomically(path, text.as_bytes(), 0o600)
 }
 
+fn write_shared(path: &Path, text: &str) -> Result<()> {
+    let is_public = path.extension().is_some_and(|end| end == "crt");
+    if is_public { write_public(path, text) } else { write_private(path, text) }
+}
+
 fn write_public(path: &Path, text: &str) -> Result<()> {
     write_atomically(path, text.as_bytes(), 0o644)
 }
@@ -377,7 +430,7 @@ mod tests {
             let key = KeyPair::from_pem(&read(&dir.path().join("server.key")).unwrap()).unwrap();
             let mut params = leaf_params(&server(&names, &[loopback])).unwrap();
             set_validity(&mut params, days).unwrap();
-            let certificate = params.signed_by(&key, &pki.issuer).unwrap().pem();
+            let certificate = params.signed_by(&key, &pki.issuer().unwrap()).unwrap().pem();
             fs::write(dir.path().join("server.crt"), &certificate).unwrap();
             certificate
         };

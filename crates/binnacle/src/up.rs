@@ -3,6 +3,7 @@
 //! Invariants: the first line of output reports readiness and the start time; the commands after it can be copied to
 //! any terminal. The folder does not change before it is locked and the ports are reserved.
 
+mod changes;
 mod flags;
 
 use std::path::{Path, PathBuf};
@@ -29,8 +30,6 @@ use crate::status_page;
 
 /// How often `admin.kubeconfig` is compared with the members and the administrator's certificate.
 const KUBECONFIG_PERIOD: Duration = Duration::from_secs(5);
-/// The first token is for the two machines that make three members.
-const FIRST_TOKEN: (u8, Duration) = (2, Duration::from_secs(24 * 3600));
 
 pub(crate) struct Started {
     /// Locked.
@@ -58,6 +57,7 @@ pub(crate) async fn run(options: Up) -> Result<()> {
         () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
         () = started.member.ended.cancelled() => {}
         () = keep_kubeconfig(&started) => {}
+        () = changes::serve(&started) => {}
     }
     started.member.stop().await?;
     let folder = started.folder.path().display();
@@ -133,7 +133,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         backup: crate::past::choose(&options.backup, &folder, &pki)?,
         encrypts_secrets: options.encrypt_secrets,
         parts,
-        rehearsal,
+        rehearsal: rehearsal.into(),
     });
     let kubeconfig = folder.path().join("admin.kubeconfig");
     // With other members, the file that is there stays usable while this one waits for them.
@@ -163,7 +163,7 @@ fn write_kubeconfig(path: &Path, plan: &Plan, pki: &Pki, others: &[(String, Stri
 
 async fn update_kubeconfig(started: &Started) -> Result<()> {
     let servers = started.member.roster.api_servers().await?;
-    write_kubeconfig(&started.kubeconfig, &started.plan, &started.pki, &servers)
+    write_kubeconfig(&started.kubeconfig, &started.member.live.plan(), &started.pki, &servers)
 }
 
 /// Never ends. Users may change the file, so it is written only when the members or the certificate have changed.
@@ -172,10 +172,12 @@ async fn keep_kubeconfig(started: &Started) {
         let certificate = std::fs::read(member::issue_admin(&started.pki)?.certificate)?;
         anyhow::Ok((started.member.roster.api_servers().await?, certificate))
     };
-    let period = if started.plan.advertised.is_some() { KUBECONFIG_PERIOD } else { KUBECONFIG_PERIOD * 720 };
+    let mut plan = started.member.live.plan.subscribe();
     let mut written = state().await.ok();
     loop {
-        tokio::time::sleep(period).await;
+        let period =
+            if plan.borrow().advertised.is_some() { KUBECONFIG_PERIOD } else { KUBECONFIG_PERIOD * 720 };
+        drop(tokio::time::timeout(period, plan.changed()).await);
         let updated = match state().await {
             Ok(now) if written.as_ref() == Some(&now) => continue,
             Ok(now) => update_kubeconfig(started).await.map(|()| written = Some(now)),
@@ -197,11 +199,10 @@ async fn growth(started: &Started) -> Result<Vec<String>> {
             let authority = endpoint.ca_pem.clone().unwrap_or_default();
             let servers = vec![format!("https://{}", reachable(started.plan.api))];
             let transport = Transport::connect(kubeclient::Endpoint { servers, ..endpoint })?;
-            let (uses, ttl) = FIRST_TOKEN;
+            let (uses, ttl) = commands::FIRST_TOKEN;
             let token =
                 token::for_members(&Client::new(transport, "binnacle-up"), &authority, uses, ttl).await?;
-            let command = commands::join_command(&started.plan.api_url(), &token);
-            vec!["Type on two other machines, within 24 hours:".to_owned(), format!("  {command}")]
+            commands::first_invitation(&commands::join_command(&started.plan.api_url(), &token))
         }
         1 => vec![format!("This is the only member. To add one: {} member token", program())],
         2 => vec![format!(

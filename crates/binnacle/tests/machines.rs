@@ -1,4 +1,4 @@
-//! A control plane of a release grows to three members by the printed command, loses one, and lets one go.
+//! A control plane of a release grows to three members, loses one, lets one go, and rotates its keys.
 //!
 //! All of them run on loopback. Not here: real networks (tests/clients/machines.sh).
 
@@ -8,7 +8,9 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kubeclient::{Api, Client, KubeConfig, Transport};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kubeclient::{Api, Client, Endpoint, KubeConfig, Transport, WatchEvent, WatchOptions};
 use serde_json::json;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -68,10 +70,37 @@ impl Machine {
         Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 
-    fn secrets(&self) -> Result<Api> {
-        let endpoint = KubeConfig::load(&self.dir.join("admin.kubeconfig"))?.endpoint(None)?;
-        Ok(Client::new(Transport::connect(endpoint)?, "test").api("", "v1", "secrets").namespace("shop"))
+    fn endpoint(&self) -> Result<Endpoint> {
+        Ok(KubeConfig::load(&self.dir.join("admin.kubeconfig"))?.endpoint(None)?)
     }
+
+    fn secrets(&self) -> Result<Api> {
+        in_shop(&self.endpoint()?, "secrets")
+    }
+
+    /// Types the command again if a busy machine has interrupted it.
+    async fn rotate(&self, words: &str, expected: &str) -> Result<String> {
+        until(words, async || {
+            let said = self.run(&format!("rotate {words}"))?;
+            // The last step can succeed although its answer is lost.
+            let is_done = expected == "3/3" && said.contains("no rotation of");
+            ensure!(is_done || said.contains(expected), "no {expected:?} in:\n{said}");
+            Ok(said)
+        })
+        .await
+    }
+}
+
+/// On a new connection.
+fn in_shop(endpoint: &Endpoint, plural: &str) -> Result<Api> {
+    Ok(Client::new(Transport::connect(endpoint.clone())?, "test").api("", "v1", plural).namespace("shop"))
+}
+
+/// Puts the folder `up` of a release there.
+fn unpack(dir: &Path) -> Result<()> {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/8a5bf2b/up.tar.gz");
+    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).status()?.success());
+    Ok(())
 }
 
 impl Drop for Machine {
@@ -110,8 +139,7 @@ fn mistyped(flags: &str, from_end: usize) -> String {
 #[tokio::test]
 async fn a_cluster_grows_to_three_members_survives_a_loss_and_shrinks() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/8a5bf2b/up.tar.gz");
-    ensure!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status()?.success());
+    unpack(dir.path())?;
     let machine = |name: &str| Machine::new(dir.path().join(name));
     let [mut first, mut second, mut third] = [machine("up")?, machine("second")?, machine("third")?];
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: RequestResponse, nonResourceURLs: ['*']}]}";
@@ -191,5 +219,110 @@ async fn keys_stay_secret(member: &Machine, join: &str) -> Result<()> {
     has(&audit, "/binnacle/v1/join")?;
     let key = join.rsplit('.').nth(1).context("no key")?;
     ensure!(!audit.contains("PRIVATE KEY") && !audit.contains(key), "the audit log has keys");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_cluster_grows_without_a_stop_and_rotates_its_ca() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    unpack(dir.path())?;
+    let machine = |name: &str| Machine::new(dir.path().join(name));
+    let [mut first, mut second, mut third] = [machine("up")?, machine("second")?, machine("third")?];
+    has(&first.up("--nodes=0").await?, "is ready")?;
+    let options =
+        WatchOptions { field_selector: "metadata.name=grown".to_owned(), ..WatchOptions::default() };
+    let mut watch = first.secrets()?.watch(&options).await?;
+
+    until("the advice", async || has(&first.run("member token")?, "first: binnacle member advertise IP"))
+        .await?;
+    let taken = std::net::TcpListener::bind(("127.0.0.3", first.ports[2]))?;
+    has(&first.run("member advertise 127.0.0.3")?, "the member cannot listen on 127.0.0.3:")?;
+    drop(taken);
+    let join = until("the command", async || join_flags(&first.run("member advertise 127.0.0.2")?)).await?;
+    has(&first.run("member advertise 127.0.0.3")?, "advertises 127.0.0.2 already")?;
+    has(&second.up(&join).await?, "This is m2, one of 2 members")?;
+    has(&third.up(&join).await?, "This is m3, one of 3 members")?;
+    until("a write", async || match third.secrets()?.create(&json!({"metadata": {"name": "grown"}})).await {
+        Err(error) if !error.is_already_exists() => Err(error.into()),
+        _ => Ok(()),
+    })
+    .await?;
+    let event = tokio::time::timeout(PATIENCE, watch.next()).await?;
+    ensure!(matches!(event, Some(Ok(WatchEvent::Added(_)))), "the watch from before got {event:?}");
+
+    let old = first.endpoint()?;
+    second.rotate("ca --finish", "no rotation of the CA is under way").await?;
+    let unused = until("a token", async || join_flags(&second.run("member token")?)).await?;
+    second.rotate("ca", "binnacle rotate ca --finish").await?;
+    until("the old kubeconfig", async || Ok(in_shop(&old, "secrets")?.get("grown").await?)).await?;
+    until("both CAs for pods", async || published_cas(&first, 2).await).await?;
+    second.rotate("ca --finish", "admin is connected with a certificate of the old CA").await?;
+    drop(watch);
+    first.kill();
+    has(&first.start("").await?, "This is m1, one of 3 members")?;
+    until("the advice", async || has(&first.run("doctor")?, "binnacle rotate ca --finish")).await?;
+
+    third.rotate("ca --finish", "3/3").await?;
+    until("the end of the old certificate", async || is_refused(&old).await).await?;
+    until("the new CA alone for pods", async || published_cas(&third, 1).await).await?;
+    let with_old_ca = Endpoint { ca_pem: old.ca_pem.clone(), ..second.endpoint()? };
+    until("a client of the old CA", async || Ok(in_shop(&with_old_ca, "secrets")?.get("grown").await?))
+        .await?;
+    has(&machine("fourth")?.up(&unused).await?, "the token is wrong, expired or revoked")?;
+    // New connections between the stores.
+    third.kill();
+    has(&third.start("").await?, "This is m3, one of 3 members")?;
+    until("all members", async || has(&third.run("doctor")?, "3 of 3 members answer")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_member_rotates_the_key_of_service_accounts() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    unpack(dir.path())?;
+    let mut member = Machine::new(dir.path().join("up"))?;
+    has(&member.up("--nodes=0").await?, "is ready")?;
+    let secrets = member.secrets()?;
+    let metadata = json!({"name": "token", "annotations": {"kubernetes.io/service-account.name": "default"}});
+    secrets.create(&json!({"metadata": metadata, "type": "kubernetes.io/service-account-token"})).await?;
+    let with_token = async || {
+        let encoded = secrets.get("token").await?["data"]["token"].as_str().context("no token")?.to_owned();
+        let bearer_token = Some(String::from_utf8(STANDARD.decode(encoded)?)?);
+        anyhow::Ok(Endpoint { bearer_token, client_identity_pem: None, ..member.endpoint()? })
+    };
+    let old = until("a token", &with_token).await?;
+
+    let said = member.rotate("service-account-key", "binnacle rotate service-account-key --finish").await?;
+    has(&said, "the Secret shop/token has a token of the old key")?;
+    member.rotate("service-account-key --finish", "is still needed").await?;
+    ensure!(is_refused(&old).await.is_err(), "the old token has ended early");
+    member.rotate("service-account-key --now", "3/3").await?;
+    until("the end of the old token", async || is_refused(&old).await).await?;
+    until("a new token", async || {
+        let answer = in_shop(&with_token().await?, "secrets")?.get("token").await;
+        ensure!(answer.as_ref().is_err_and(|error| error.is_forbidden()), "{answer:?}");
+        Ok(())
+    })
+    .await?;
+    until("the new key alone", async || {
+        let keys = secrets.client().request(http::Method::GET, "/openid/v1/jwks", None).await?;
+        ensure!(keys["keys"].as_array().map(Vec::len) == Some(1), "{keys}");
+        Ok(())
+    })
+    .await
+}
+
+async fn is_refused(client: &Endpoint) -> Result<()> {
+    let answer = in_shop(client, "secrets")?.get("any").await;
+    let code = answer.as_ref().err().and_then(|error| error.status()).map(|status| status.code);
+    ensure!(code == Some(401), "{answer:?}");
+    Ok(())
+}
+
+async fn published_cas(member: &Machine, count: usize) -> Result<()> {
+    let map = in_shop(&member.endpoint()?, "configmaps")?.get("kube-root-ca.crt").await?;
+    let (published, signing) =
+        (map["data"]["ca.crt"].as_str().unwrap_or_default(), member.dir.join("pki/ca.crt"));
+    has(published, &fs::read_to_string(signing)?)?;
+    ensure!(published.matches("BEGIN CERTIFICATE").count() == count, "{published}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `binnacle member`: lists and removes members, and makes and revokes tokens.
+//! `binnacle member`: lists and removes members, opens the first one to others, and makes and revokes tokens.
 
 use std::time::Duration;
 
@@ -9,12 +9,15 @@ use serde::Deserialize;
 use statuspage::MEMBERS_PATH;
 use tracing::Level;
 
+use super::ADVERTISE_PATH;
 use super::token::{self, JoinToken};
 use crate::cli::{self, Access, MemberAction};
 use crate::kubeconfig;
 use crate::logging::{self, Format};
 use crate::shell::{printable, say};
 
+/// The first token is for the two machines that make three members.
+pub(crate) const FIRST_TOKEN: (u8, Duration) = (2, Duration::from_secs(24 * 3600));
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster as a command reaches it.
@@ -101,21 +104,20 @@ impl Cluster {
 }
 
 pub(crate) async fn run(options: cli::Member) -> Result<()> {
-    let action = options.action.context("say what to do: list, token, revoke, remove or leave")?;
+    let action = options.action.context("say what to do: list, advertise, token, revoke, remove or leave")?;
     let cluster = Cluster::open(&options.access)?;
     match action {
         MemberAction::List => list(&cluster).await,
+        MemberAction::Advertise { address } => {
+            let body = serde_json::to_value(address)?;
+            let advertised = cluster.client.request(Method::POST, ADVERTISE_PATH, Some(&body)).await;
+            advertised.with_context(|| format!("cannot advertise {address}"))?;
+            let (uses, ttl) = FIRST_TOKEN;
+            first_invitation(&invite(&cluster, uses, ttl).await?).iter().for_each(|line| say(line));
+            Ok(())
+        }
         MemberAction::Token { uses, ttl } => {
-            let Members { own, members, .. } = cluster.members().await?;
-            let reachable = members.iter().find(|member| member.name == own && !member.api.is_empty());
-            let url = &reachable
-                .context("other machines cannot reach this cluster; start `up` with --advertise IP")?
-                .api;
-            let authority = cluster.endpoint.ca_pem.clone().unwrap_or_default();
-            say(&join_command(
-                &printable(url),
-                &token::for_members(&cluster.client, &authority, uses, ttl).await?,
-            ));
+            say(&invite(&cluster, uses, ttl).await?);
             Ok(())
         }
         MemberAction::Revoke { token } => {
@@ -138,6 +140,22 @@ pub(crate) async fn run(options: cli::Member) -> Result<()> {
             remove(&cluster, &members, &members.own).await
         }
     }
+}
+
+/// Returns the command for other machines.
+async fn invite(cluster: &Cluster, uses: u8, ttl: Duration) -> Result<String> {
+    let Members { own, members, .. } = cluster.members().await?;
+    let reachable = members.iter().find(|member| member.name == own && !member.api.is_empty());
+    let url = &reachable
+        .context("other machines cannot reach this cluster; first: binnacle member advertise IP")?
+        .api;
+    let authority = cluster.endpoint.ca_pem.clone().unwrap_or_default();
+    Ok(join_command(&printable(url), &token::for_members(&cluster.client, &authority, uses, ttl).await?))
+}
+
+/// The lines that show a command with a `FIRST_TOKEN`.
+pub(crate) fn first_invitation(command: &str) -> Vec<String> {
+    vec!["Type on two other machines, within 24 hours:".to_owned(), format!("  {command}")]
 }
 
 pub(crate) fn join_command(url: &str, token: &JoinToken) -> String {

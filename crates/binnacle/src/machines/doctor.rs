@@ -10,6 +10,7 @@ use super::HEALTH_PATH;
 use super::commands::{Cluster, Member};
 use super::health::Report;
 use crate::cli::Doctor;
+use crate::pki::rotation::{Key, Phase};
 use crate::shell::{printable, say};
 
 /// Entries of the log.
@@ -66,6 +67,7 @@ pub(crate) async fn run(options: Doctor) -> Result<()> {
     let has_backup = answered.iter().any(|(_, answer)| answer.report.backup.is_some());
     findings
         .extend(answered.iter().filter(|_| has_backup).map(|(name, answer)| of_backup(name, &answer.report)));
+    findings.extend(Key::ALL.into_iter().filter_map(|key| of_rotation(key, &answered)));
     let mut problems = 0;
     for finding in &findings {
         match finding {
@@ -166,9 +168,7 @@ fn of_member(name: &str, report: &Report) -> Vec<Finding> {
     let before = findings.len();
     for certificate in &report.certificates {
         let (least, remedy) = match certificate.is_ca {
-            true => {
-                (CA_DAYS_MIN, "sign a new certificate for the same key and name, and put it on every member")
-            }
+            true => (CA_DAYS_MIN, "replace it: binnacle rotate ca"),
             false => (LEAF_DAYS_MIN, "the member should have renewed it; its log says why it has not"),
         };
         if days(certificate.ends_s) < least {
@@ -212,6 +212,22 @@ fn of_backup(name: &str, report: &Report) -> Finding {
         }
         None => Fine(age),
     }
+}
+
+fn of_rotation(key: Key, answers: &[(&str, Answer)]) -> Option<Finding> {
+    let phases = answers.iter().flat_map(|(_, answer)| &answer.report.rotations);
+    let first = phases.filter(|(of, _)| *of == key).map(|(_, phase)| *phase).min()?;
+    let (noun, word) = (key.noun(), key.word());
+    Some(match first {
+        Phase::Trust => Problem(
+            format!("a rotation of the {noun} was interrupted: the old one still signs"),
+            format!("go on with it: binnacle rotate {word}"),
+        ),
+        Phase::Sign | Phase::Done => Problem(
+            format!("a rotation of the {noun} is under way: the new one signs, the old one is still trusted"),
+            format!("end it, or learn what it waits for: binnacle rotate {word} --finish"),
+        ),
+    })
 }
 
 /// Compares the members with each other, so the clock of this machine does not matter.
@@ -274,6 +290,20 @@ mod tests {
                 "b.crt of m1 ends in 3 days"
             ]
         );
+    }
+
+    #[test]
+    fn a_rotation_is_as_far_as_its_last_member() {
+        let of = |phases: [Phase; 2]| {
+            let report = |phase| Report { rotations: vec![(Key::Ca, phase)], ..Report::default() };
+            let answers = phases.map(|phase| ("m1", Answer { report: report(phase), ahead_ms: (0, 0) }));
+            problems(Key::ALL.into_iter().filter_map(|key| of_rotation(key, &answers))).concat()
+        };
+        assert_eq!(
+            of([Phase::Sign, Phase::Trust]),
+            "a rotation of the CA was interrupted: the old one still signs"
+        );
+        assert!(of([Phase::Sign, Phase::Sign]).starts_with("a rotation of the CA is under way"));
     }
 
     #[test]

@@ -18,6 +18,9 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::pki::Pki;
+use crate::pki::rotation::{Key, Phase};
+
 const SYNCS: usize = 5;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For all webhooks. Without a leader they cannot be listed.
@@ -38,6 +41,8 @@ pub(super) struct Report {
     /// `None` if the member has no target.
     pub(super) backup: Option<Backup>,
     pub(super) certificates: Vec<Certificate>,
+    /// Those that are under way.
+    pub(super) rotations: Vec<(Key, Phase)>,
     /// `None` if they could not be listed.
     pub(super) webhooks: Option<Vec<Webhook>>,
 }
@@ -83,7 +88,7 @@ pub(super) struct Webhook {
 
 pub(super) async fn report(
     name: &str,
-    pki_dir: &Path,
+    pki: &Pki,
     data_dir: &Path,
     client: &Client,
     server: &ApiServer,
@@ -93,6 +98,11 @@ pub(super) async fn report(
     let (began_ms, dir) = (now_ms(), data_dir.to_owned());
     let synced = tokio::task::spawn_blocking(move || sync_time(&dir)).await?;
     let space = rustix::fs::statvfs(data_dir)?;
+    let mut rotations = Vec::new();
+    for key in Key::ALL {
+        rotations.push((key, pki.rotation(key)?.phase));
+    }
+    rotations.retain(|(_, phase)| *phase != Phase::Done);
     let report = Report {
         began_ms,
         data_dir: data_dir.display().to_string(),
@@ -100,7 +110,8 @@ pub(super) async fn report(
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
         backup: backup.map(Backup::from),
-        certificates: certificates(name, pki_dir),
+        certificates: certificates(name, pki.dir()),
+        rotations,
         webhooks: timeout(WEBHOOKS_TIMEOUT, webhooks(client, server)).await.ok().and_then(Result::ok),
         ended_ms: now_ms(),
     };

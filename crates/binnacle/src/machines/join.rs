@@ -85,7 +85,7 @@ impl Invitation {
             .and_then(|shown| shown)
             .with_context(|| format!("cannot reach {url}"))?;
         let Some(authority) = chain.iter().find(|certificate| token.pins(certificate)) else {
-            bail!("{url} is not the cluster for which the token was made: it has another CA");
+            bail!("{url} is not the cluster for which the token was made: it has another CA, or a new one");
         };
         let pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",

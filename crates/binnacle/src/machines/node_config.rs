@@ -47,8 +47,17 @@ pub(crate) async fn run(options: NodeConfig) -> Result<()> {
         "#!/bin/sh\n# Holds a token with which a machine becomes a node.\nset -e\numask 077\nmkdir -p {}",
         quoted(dir)
     ));
+    // A kubelet asks for a new certificate only if it has neither a kubeconfig nor the file that this names.
+    let authority = String::from_utf8_lossy(authority);
+    say(&format!(
+        "cd {}\nif [ -e kubelet.kubeconfig ] && ! printf %s {} | cmp -s - ca.crt; then\n  \
+         rm -f \"$(sed -n 's/^ *client-certificate: //p' kubelet.kubeconfig)\" kubelet.kubeconfig\n  \
+         echo 'The CA has changed. Restart the kubelet, which then gets a new certificate; its pods go on'\nfi",
+        quoted(&format!("{dir}/")),
+        quoted(&authority)
+    ));
     for (name, text) in [
-        ("ca.crt", String::from_utf8_lossy(authority).into_owned()),
+        ("ca.crt", authority.into_owned()),
         ("bootstrap.kubeconfig", kubeconfig.to_yaml()),
         ("kubelet.yaml", kubelet),
     ] {

@@ -3,7 +3,7 @@
 //! Invariant: a key `/binnacle/members/NAME` is never deleted, so no name is given twice, and the keys count how often
 //! a token was used.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use replica::{Handle, Member};
 use serde::{Deserialize, Serialize};
 use wire::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -16,6 +16,7 @@ pub(crate) struct Roster {
     pub(super) handle: Handle,
     client: wire::Client,
     pub(crate) past: store::past::Past,
+    ports: store::Ports,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ pub(super) struct Entry {
 
 impl Roster {
     pub(crate) fn of(store: &store::Store) -> Roster {
-        Roster { handle: store.handle(), client: store.client(), past: store.past() }
+        Roster { handle: store.handle(), client: store.client(), past: store.past(), ports: store.ports() }
     }
 
     pub(crate) fn client(&self) -> wire::Client {
@@ -45,6 +46,14 @@ impl Roster {
     /// Learners too.
     pub(crate) fn count(&self) -> usize {
         self.handle.members().len()
+    }
+
+    /// Gives the only member the addresses and certificates of `config`.
+    pub(crate) async fn move_to(&self, config: store::Config) -> Result<()> {
+        let peer_urls = config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
+        self.ports.reopen(config).await.context("the store has stopped")??;
+        let updated = self.handle.update_member(self.handle.identity().member_id, peer_urls).await;
+        updated.map(drop).context("cannot change the address of this member")
     }
 
     /// Says where the API server of this member is.

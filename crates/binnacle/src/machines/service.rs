@@ -6,8 +6,10 @@
 //! | `DELETE members/NAME` | removes one |
 //! | `GET health` | this member's clock, disk and certificates, and the webhooks that it cannot reach |
 //! | `POST join` | adds a learner, and returns the cluster's keys |
+//! | `POST advertise` | lets other machines reach the only member |
+//! | `POST rotate/KEY` | one step of a rotation, on this member |
 //!
-//! Invariant: keys are returned only after a use of the token has been recorded for that learner.
+//! Invariant: keys are returned only to `system:masters`, or after a use of the token has been recorded for a learner.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,10 +25,13 @@ use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use kubeclient::{Client, Transport};
 use replica::MembershipError;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use statuspage::Members;
+use tokio::sync::watch;
 use tracing::warn;
 
+use super::changes::{Change, Changes};
 use super::join::{Application, Joined, Welcome};
 use super::roster::{Entry, Freshness, Roster};
 use super::{PREFIX, health, token};
@@ -36,19 +41,27 @@ pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) roster: Roster,
     pub(crate) pki: Arc<Pki>,
-    pub(crate) store_url: String,
-    /// `None` if other machines cannot reach the store.
-    pub(crate) store_certificate: Option<KeyPairFiles>,
+    pub(crate) store: watch::Sender<OwnStore>,
+    pub(crate) changes: Changes,
     pub(crate) data_dir: PathBuf,
     pub(crate) service_ranges: ServiceRanges,
     pub(crate) simulated_nodes: u32,
     pub(crate) release: Release,
 }
 
+#[derive(Clone)]
+pub(crate) struct OwnStore {
+    pub(crate) url: String,
+    /// `None` if other machines cannot reach it.
+    pub(crate) certificate: Option<KeyPairFiles>,
+}
+
 impl Service {
-    pub(crate) fn mount(self, server: &ApiServer) {
+    pub(crate) fn mount(self, server: &ApiServer) -> Arc<Service> {
         let service = Arc::new(self);
-        server.mount(PREFIX, Box::new(move |request| service.clone().answer(request)));
+        let mounted = service.clone();
+        server.mount(PREFIX, Box::new(move |request| mounted.clone().answer(request)));
+        service
     }
 
     /// An error that is no `Status` may pass, such as that of a store without a leader.
@@ -62,7 +75,7 @@ impl Service {
                 ("GET", ["health"]) => {
                     health::report(
                         &self.name,
-                        self.pki.dir(),
+                        &self.pki,
                         &self.data_dir,
                         &client,
                         &request.server,
@@ -71,6 +84,17 @@ impl Service {
                     .await
                 }
                 ("POST", ["join"]) => self.admit(&client, &request.user, request.body).await,
+                // A role with `*` for all URLs is not meant to give away the cluster's keys.
+                ("POST", ["advertise"] | ["rotate", _])
+                    if !request.groups.iter().any(|group| group == "system:masters") =>
+                {
+                    Err(refusal(
+                        403,
+                        "only the group system:masters may do that; use admin.kubeconfig".to_owned(),
+                    ))
+                }
+                ("POST", ["advertise"]) => self.advertise(request.body).await,
+                ("POST", ["rotate", key]) => self.rotate(&request.server, key, request.body).await,
                 _ => Err(Status::no_such_resource().into()),
             };
             answer.map_err(|error| {
@@ -80,16 +104,17 @@ impl Service {
     }
 
     async fn members(&self) -> Result<Value> {
-        let tls = match &self.store_certificate {
+        let store = self.store.borrow().clone();
+        let tls = match &store.certificate {
             Some(files) => Some(wire::ClientTls {
-                ca_pem: Some(std::fs::read(self.pki.store()?.trust_anchor())?),
+                ca_pem: Some(std::fs::read(self.pki.store()?.trusted()?)?),
                 cert_pem: Some(std::fs::read(&files.certificate)?),
                 key_pem: Some(std::fs::read(&files.key)?),
                 ..wire::ClientTls::default()
             }),
             None => None,
         };
-        let mut described = Members::new(vec![self.store_url.clone()]).with_tls(tls).describe().await;
+        let mut described = Members::new(vec![store.url]).with_tls(tls).describe().await;
         if let Some(Value::Array(rows)) = described.get_mut("members") {
             let current = self.roster.current().await?;
             let place =
@@ -121,14 +146,30 @@ impl Service {
         Ok(json!({"removed": name}))
     }
 
+    async fn advertise(&self, body: Value) -> Result<Value> {
+        let address = parse(body)?;
+        self.changes.make(|reply| Change::Advertise(address, reply)).await.map_err(conflict)?;
+        Ok(json!({"advertised": address}))
+    }
+
+    async fn rotate(&self, server: &ApiServer, key: &str, body: Value) -> Result<Value> {
+        let (key, step) = (parse(key.into())?, parse(body)?);
+        // The answer counts the members, also one that has just joined through another.
+        self.roster.handle.read_barrier().await?;
+        let made = self.changes.make(|reply| Change::Rotate(key, step, reply)).await;
+        let mut progress = made.map_err(conflict)?;
+        progress.users_of_old_ca = self.pki.users_of_old_ca(&server.client_certificates())?;
+        Ok(serde_json::to_value(progress)?)
+    }
+
     async fn admit(&self, client: &Client, user: &str, body: Value) -> Result<Value> {
-        let application: Application =
-            serde_json::from_value(body).map_err(|error| refusal(400, error.to_string()))?;
+        let application: Application = parse(body)?;
         let (token_id, uses) = check_token(client, user, &application.key).await?;
-        if self.store_certificate.is_none() {
+        if self.store.borrow().certificate.is_none() {
             return Err(refusal(
                 409,
-                "other machines cannot reach this member; start it with --advertise".to_owned(),
+                "other machines cannot reach this member; on its machine: binnacle member advertise IP"
+                    .to_owned(),
             ));
         }
         let name = self.add(token_id, uses, application.peer).await?;
@@ -206,6 +247,14 @@ async fn check_token<'a>(client: &Client, user: &'a str, key: &str) -> Result<(&
     let text = |name: &str| String::from_utf8(STANDARD.decode(secret["data"][name].as_str()?).ok()?).ok();
     let uses = text(token::USES).and_then(|uses| uses.parse().ok());
     Ok((id, uses.filter(|_| text("token-secret") == Some(token::secret_of(key))).ok_or_else(wrong)?))
+}
+
+fn parse<T: DeserializeOwned>(value: Value) -> Result<T> {
+    serde_json::from_value(value).map_err(|error| refusal(400, error.to_string()))
+}
+
+fn conflict(error: anyhow::Error) -> anyhow::Error {
+    refusal(409, format!("{error:#}"))
 }
 
 fn refusal(code: u16, message: String) -> anyhow::Error {

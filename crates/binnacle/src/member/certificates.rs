@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use kubeclient::{Cluster, Credentials, KubeConfig};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -24,6 +25,10 @@ const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6A
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) struct Certificates {
+    /// The CAs of clients.
+    pub(super) authority: PathBuf,
+    /// Whose tokens are accepted.
+    pub(super) service_account_keys: PathBuf,
     pub(super) server: KeyPairFiles,
     /// For the logs and sessions of pods on kubelets that have joined.
     pub(super) to_kubelets: KeyPairFiles,
@@ -41,16 +46,23 @@ pub(super) fn issue_all(plan: &Plan, pki: &Pki) -> Result<Certificates> {
     };
     let front_proxy = pki.front_proxy()?;
     Ok(Certificates {
+        authority: pki.trusted()?,
+        service_account_keys: pki.trusted_service_account_keys()?,
         server: issue_server(plan, pki)?,
         to_kubelets: client(pki, "kubelet-client", "kube-apiserver-kubelet-client", &["system:masters"])?,
-        front_proxy: (front_proxy.trust_anchor(), client(&front_proxy, "client", FRONT_PROXY, &[])?),
+        front_proxy: (front_proxy.trusted()?, client(&front_proxy, "client", FRONT_PROXY, &[])?),
         store: plan.advertised.map(|address| issue_store(plan, &pki.store()?, address)).transpose()?,
     })
 }
 
 /// Runs until `stop`.
-pub(super) async fn renew(plan: Arc<Plan>, pki: Arc<Pki>, stop: CancellationToken) -> Result<()> {
+pub(super) async fn renew(
+    plan: watch::Receiver<Arc<Plan>>,
+    pki: Arc<Pki>,
+    stop: CancellationToken,
+) -> Result<()> {
     while stop.run_until_cancelled(tokio::time::sleep(CHECK_PERIOD)).await.is_some() {
+        let plan = plan.borrow().clone();
         if let Err(error) = issue_all(&plan, &pki) {
             warn!(error = format!("{error:#}"), "failed to renew the certificates, retrying");
         }
@@ -97,7 +109,7 @@ fn issue_store(plan: &Plan, pki: &Pki, advertised: IpAddr) -> Result<(PathBuf, K
         dns_names: &["localhost".to_owned()],
         addresses: &addresses,
     })?;
-    Ok((pki.trust_anchor(), files))
+    Ok((pki.trusted()?, files))
 }
 
 pub(super) fn machine_name() -> Option<String> {
@@ -125,7 +137,7 @@ pub(crate) fn write_kubeconfig(
 ) -> Result<()> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let credentials = Credentials::certificate(&read(&admin.certificate)?, &read(&admin.key)?);
-    let authority = read(&pki.trust_anchor())?;
+    let authority = read(&pki.trusted()?)?;
     let mut kubeconfig = KubeConfig::default();
     for (name, url) in servers {
         let cluster = Cluster::embedded(url, &authority);

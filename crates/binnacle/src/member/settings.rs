@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use apimachinery::cidr::ServiceRanges;
@@ -20,6 +21,7 @@ const SERVICE_ACCOUNT_ISSUER: &str = "https://kubernetes.default.svc.cluster.loc
 /// So that machines can join at the same time, and one that has failed to does not block the others.
 const LEARNERS_MAX: usize = 7;
 
+#[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
@@ -43,7 +45,7 @@ pub(crate) struct Plan {
     /// Whether to make a key for Secrets. One that exists is always used.
     pub(crate) encrypts_secrets: bool,
     pub(crate) parts: Parts,
-    pub(crate) rehearsal: Rehearsal,
+    pub(crate) rehearsal: Arc<Rehearsal>,
 }
 
 impl Plan {
@@ -125,7 +127,7 @@ impl Plan {
             tls_cert_file: Some(server.certificate.clone()),
             tls_private_key_file: Some(server.key.clone()),
             tls_self_signed: false,
-            client_ca_file: Some(pki.trust_anchor()),
+            client_ca_file: Some(certificates.authority.clone()),
             front_proxy: apiserver::FrontProxyConfig {
                 client_ca_file: Some(front_proxy_ca.clone()),
                 allowed_names: texts(&[FRONT_PROXY]),
@@ -144,6 +146,7 @@ impl Plan {
             ..self.parts.apiserver.clone()
         };
         self.rehearsal.confine(&mut config);
+        config.service_account_key_files.push(certificates.service_account_keys.clone());
         // Tokens of the usual issuer stay valid.
         config.service_account_issuers.push(SERVICE_ACCOUNT_ISSUER.to_owned());
         if !self.parts.has_apiserver_flag("kubelet-preferred-address-types") {

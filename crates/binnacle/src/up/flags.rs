@@ -68,6 +68,13 @@ impl Flags {
         self.config.as_deref().map_or_else(|| Ok(Parts::of(release)), |path| Parts::read(path, release))
     }
 
+    /// For a member that listens at these addresses of API server, store and peers. Returns those of its next start.
+    pub(super) fn advertise(&mut self, address: IpAddr, listening: [SocketAddr; 3]) -> [SocketAddr; 3] {
+        [self.api, self.store, self.peer] = listening.map(Some);
+        self.advertise = Some(address);
+        listening.map(|given| listener(given, self.advertise))
+    }
+
     /// Also returns the addresses of the API server, the store and its peer port.
     pub(super) fn reserve(&mut self) -> Result<(Reserved, [SocketAddr; 3])> {
         let request = |flag, what, given: Option<SocketAddr>, port| PortRequest {
