@@ -38,7 +38,7 @@ hostname first
 ip link set lo up
 ip link add uplink type bridge
 ip address add 192.168.8.1/24 dev uplink
-ip link set uplink up
+ip link set uplink address 02:00:00:00:00:01 up
 ip route add default dev uplink
 token=07401b.f395accd246ae52d
 cat >init.yaml <<END
@@ -124,5 +124,27 @@ kubectl --kubeconfig /dev/null --server https://192.168.8.1:6443 --certificate-a
   create --validate=false -f request.yaml >/dev/null
 signed() { kubectl get csr second -o 'jsonpath={.status.certificate}' | base64 -d | openssl verify -CAfile second/pki/ca.crt; }
 until_it_works signed
+
+step "kubeadm joins the store of the second machine"
+# The first kubelet would mirror this pod, by which kubeadm finds the store.
+kubectl create -f /etc/kubernetes/manifests/etcd.yaml >/dev/null
+mount -t tmpfs tmpfs /run
+ip netns add second
+ip link add to-second type veth peer name eth0 netns second
+ip link set to-second master uplink up
+ip -n second address add 192.168.8.2/24 dev eth0
+ip -n second link set eth0 up
+ip -n second link set lo up
+ip -n second route add default dev eth0
+mkdir second-lib
+on_second() { ip netns exec second sh -c 'mount --bind second /etc/kubernetes && mount --bind second-lib /var/lib && exec "$@"' - "$@"; }
+on_second kubeadm join phase etcd-join --control-plane --node-name second --apiserver-advertise-address 192.168.8.2 >etcd-join.log 2>&1 &
+joining=$!
+until_it_works test -s second/manifests/etcd.yaml
+mapfile -t command < <(on_second kubectl label --local -f /etc/kubernetes/manifests/etcd.yaml read=yes \
+  -o 'jsonpath={range .spec.containers[0].command[*]}{@}{"\n"}{end}')
+on_second "${command[@]}" >second-etcd.log 2>&1 &
+wait $joining || fail "the second store has not joined"
+until_it_works on_second curl -sf --max-time 10 http://127.0.0.1:2381/readyz
 ! grep -H 'has no effect' kube-controller-manager.log kube-scheduler.log || fail "a flag of kubeadm is not honoured"
 step "all of it worked"

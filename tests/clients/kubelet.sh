@@ -1,50 +1,19 @@
 #!/usr/bin/env bash
 # A real kubelet joins `binnacle up` as docs/machines.md says, and runs pods in containers. Usage:
-# kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. Needs root, containerd, runc, the plugins of CNI and a static busybox.
-# Everything runs in namespaces and control groups of its own, reaches no other machine, and ends with the script.
-# Ends with a non-zero status at the first thing that does not work; without the programs it says so and ends with 0.
+# kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. node.sh says what it needs. Ends with a non-zero status at the first
+# thing that does not work.
 set -euo pipefail
 step() { printf 'kubelet: %s (%s s)\n' "$*" "$SECONDS"; }
 
+# shellcheck source=tests/clients/node.sh
+source "$(dirname "$0")/node.sh"
 if [ "${1:-}" != --inside ]; then
-  binnacle=$(realpath "$1") programs=${2:-}
-  [ -z "$programs" ] || PATH="$(realpath "$programs"):$PATH"
-  plugins=$(find /usr/lib/cni /opt/cni/bin -maxdepth 1 -name bridge -printf '%h' -quit 2>/dev/null || true)
-  missing=()
-  [ "$(id -u)" = 0 ] || missing+=(root)
-  for program in kubelet kubectl containerd ctr runc busybox unshare ip; do
-    command -v "$program" >/dev/null || missing+=("$program")
-  done
-  if command -v busybox >/dev/null && ldd "$(command -v busybox)" >/dev/null 2>&1; then missing+=("a static busybox"); fi
-  [ -n "$plugins" ] || missing+=("the plugins of CNI")
-  [ "${#missing[@]}" = 0 ] || { echo "kubelet: this machine lacks: ${missing[*]}" >&2; exit 1; }
-  work=$(mktemp -d /tmp/kubelet.XXXXXX) group=$(basename "$work")
-  mapfile -t hierarchies < <(awk '$3 == "cgroup" || $3 == "cgroup2" {print $2}' /proc/mounts)
-  finish() {
-    for hierarchy in "${hierarchies[@]}"; do
-      [ ! -d "$hierarchy/$group" ] || find "$hierarchy/$group" -depth -type d -exec rmdir {} + 2>/dev/null || true
-    done
-    rm -rf "$work"
-  }
-  trap finish EXIT
-  for hierarchy in "${hierarchies[@]}"; do
-    mkdir "$hierarchy/$group"
-    # Without processors and memory of its own a new group of version 1 takes no process.
-    for file in cpuset.cpus cpuset.mems; do
-      [ ! -s "$hierarchy/$file" ] || [ ! -e "$hierarchy/$group/$file" ] || cat "$hierarchy/$file" >"$hierarchy/$group/$file"
-    done
-  done
-  code=0
-  unshare --mount --propagation private --net --ipc --uts --pid --fork --kill-child --mount-proc \
-    "$BASH" "$0" --inside "$binnacle" "$work" "$group" "$plugins" || code=$?
-  [ -z "${KEEP:-}" ] || cp -r "$work/logs" "$KEEP"
-  exit "$code"
+  PATH="${2:+$(realpath "$2"):}$PATH"
+  in_new_machine "$0" "$(realpath "$1")"
 fi
 
-binnacle=$2 work=$3 group=$4 plugins=$5
-address=10.123.0.1 node=worker
+binnacle=$2 address=10.123.0.1 node=worker
 cd "$work"
-mkdir logs lib run var-log sys image
 fail() { echo "kubelet: $*" >&2; tail -n 12 logs/*.log >&2 || true; exit 1; }
 # Repeats a command until it succeeds, for two minutes at most.
 until_it_works() {
@@ -62,72 +31,11 @@ expect() {
   grep -F -- "$text" last >/dev/null || { cat last >&2; fail "$* (status $code) did not print: $text"; }
 }
 
-step "a machine of its own"
-mount --make-rshared /
-mount --bind lib /var/lib
-mount --bind run /run
-mount --bind var-log /var/log
-# The kubelet sets these for the whole machine: let it find what it wants.
-for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
-  kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
-  file=sys/$(basename "${setting%=*}")
-  echo "${setting#*=}" >"$file"
-  mount --bind "$file" "/proc/sys/${setting%=*}"
-done
-hostname "$node"
-ip link set lo up
+step "a machine of its own, with containerd $(containerd --version | awk '{print $3}')"
+start_node
 ip link add uplink type bridge
 ip address add $address/24 dev uplink
 ip link set uplink up
-
-step "an image of busybox"
-mkdir -p image/root/bin image/root/tmp image/blobs/sha256
-cp "$(command -v busybox)" image/root/bin/busybox
-for name in sh cat echo sleep httpd id ls tar wget; do ln -s busybox "image/root/bin/$name"; done
-put() { # prints the descriptor of a blob
-  local digest
-  digest=$(sha256sum "$2" | cut -d' ' -f1)
-  cp "$2" "image/blobs/sha256/$digest"
-  printf '{"mediaType":"application/vnd.oci.image.%s","digest":"sha256:%s","size":%s%s}' "$1" "$digest" "$(stat -c %s "$2")" "${3:-}"
-}
-tar -C image/root -cf layer.tar .
-layer=$(put layer.v1.tar layer.tar)
-machine=$(case $(uname -m) in x86_64) echo amd64 ;; aarch64) echo arm64 ;; *) uname -m ;; esac)
-printf '{"architecture":"%s","os":"linux","config":{"Env":["PATH=/bin"],"Cmd":["/bin/sleep","1000000"]},"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
-  "$machine" "$(sha256sum layer.tar | cut -d' ' -f1)" >config
-printf '{"schemaVersion":2,"config":%s,"layers":[%s]}' "$(put config.v1+json config)" "$layer" >manifest
-name=registry.example/busybox:1
-printf '{"schemaVersion":2,"manifests":[%s]}' \
-  "$(put manifest.v1+json manifest ",\"annotations\":{\"io.containerd.image.name\":\"$name\"}")" >image/index.json
-echo '{"imageLayoutVersion":"1.0.0"}' >image/oci-layout
-tar -C image -cf image.tar blobs index.json oci-layout
-
-step "containerd $(containerd --version | awk '{print $3}')"
-mkdir cni
-cat >cni/10-bridge.conflist <<END
-{"cniVersion": "0.4.0", "name": "pods", "plugins": [
-  {"type": "bridge", "bridge": "pods0", "isGateway": true,
-   "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.124.0.0/24"}]], "routes": [{"dst": "0.0.0.0/0"}]}}]}
-END
-cat >containerd.toml <<END
-version = 2
-root = "$work/containerd"
-state = "/run/containerd"
-[grpc]
-  address = "/run/containerd/containerd.sock"
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "$name"
-  # A machine may forbid root to protect processes from the kernel's lack of memory.
-  restrict_oom_score_adj = true
-  [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "$plugins"
-    conf_dir = "$work/cni"
-  [plugins."io.containerd.grpc.v1.cri".containerd]
-    snapshotter = "native"
-END
-containerd --config containerd.toml >logs/containerd.log 2>&1 &
-until_it_works ctr version
-ctr --namespace k8s.io images import image.tar >/dev/null
 
 step "binnacle up"
 "$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
@@ -146,16 +54,7 @@ spec:
   containers: [{name: sleep, image: "$name"}]
 END
 # What follows concerns this test alone.
-cat >>kubelet.yaml <<END
-cgroupDriver: cgroupfs
-staticPodPath: $work/static
-cgroupRoot: /$group
-volumePluginDir: $work/volume-plugins
-resolvConf: ""
-failSwapOn: false
-evictionHard: {nodefs.available: 1Mi, imagefs.available: 1Mi, nodefs.inodesFree: "1", imagefs.inodesFree: "1", memory.available: 1Mi}
-nodeStatusUpdateFrequency: 1s
-END
+{ kubelet_settings; echo "staticPodPath: $work/static"; } >>kubelet.yaml
 read -ra kubelet < <(tail -1 logs/node-config.log)
 "${kubelet[@]}" --cert-dir certificates --node-ip $address >logs/kubelet.log 2>&1 &
 until_it_works kubectl wait --for=condition=Ready node/$node --timeout=1s

@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Three machines join by the commands of docs/machines.md, and each is cut off in turn. Usage:
-# machines.sh BINNACLE [FOLDER of kubectl]. Needs root. The machines are network namespaces on a bridge without a route
-# out, and end with the script. Ends with a non-zero status at the first thing that does not work.
+# Three machines join by the commands of docs/machines.md, and a real kubelet runs a pod. Each machine is cut off in turn,
+# then upgraded under load, and the keys are rotated. Usage: machines.sh BINNACLE [FOLDER of kubelet and kubectl].
+# With BINNACLE_OLD, the machines run that program until the upgrade. node.sh says what the script needs.
+# The machines are network namespaces on a bridge without a route out, and the script's own is the node.
+# Ends with a non-zero status at the first thing that does not work.
 set -euo pipefail
 step() { printf 'machines: %s (%s s)\n' "$*" "$SECONDS"; }
 
+# shellcheck source=tests/clients/node.sh
+source "$(dirname "$0")/node.sh"
 if [ "${1:-}" != --inside ]; then
-  work=$(mktemp -d)
-  trap 'rm -rf "$work"' EXIT
-  mkdir "$work/bin"
-  ln -s "$(realpath "$1")" "$work/bin/binnacle"
-  PATH="$work/bin:${2:+$(realpath "$2"):}$PATH" unshare --mount --propagation private --net --pid --fork --kill-child \
-    --mount-proc "$BASH" "$0" --inside "$work"
-  exit
+  PATH="${2:+$(realpath "$2"):}$PATH"
+  in_new_machine "$0" "$(realpath "$1")" "$(realpath "${BINNACLE_OLD:-$1}")"
 fi
 
-cd "$2"
-fail() { echo "machines: $*" >&2; tail -n 12 ./*.log >&2 || true; exit 1; }
+new=$2 old=$3 node=worker
+cd "$work"
+fail() { echo "machines: $*" >&2; tail -n 12 logs/*.log >&2 || true; exit 1; }
 # usage: eventually TEXT COMMAND...   Repeats the command until its output has the text, for three minutes at most.
 eventually() {
   local text=$1 begun=$SECONDS
@@ -30,13 +30,30 @@ eventually() {
 on() { ip netns exec "m$1" env -C "m$1" KUBECONFIG=binnacle-data/admin.kubeconfig "${@:2}"; }
 k() { on "$1" kubectl --request-timeout 10s "${@:2}"; }
 servers() { k "$1" get endpointslice kubernetes -o 'jsonpath={range .endpoints[*]}{.addresses[0]}{"\n"}{end}' | sort | paste -sd,; }
+# usage: up N FLAG...   Leaves it running.
+up() { on "$1" binnacle up "${@:2}" >"logs/m$1.log" 2>&1 & }
+ready() { eventually 'Ctrl-C stops' cat "logs/m$1.log"; }
+has_ended() { kill -0 "$1" 2>/dev/null || echo ended; }
+stop() { kill "$1" && eventually ended has_ended "$1"; }
+# usage: changes COMMAND...   Waits for another output than it has now.
+changes() {
+  local before
+  eventually '^[0-9]' "$@"
+  before=$(cat last)
+  differs() { local now && now=$("$@") && [ "$now" != "$before" ] && echo differs; }
+  eventually '^differs$' differs "$@"
+}
 
-mount -t tmpfs tmpfs /run
-ip link set lo up
+start_node
+mkdir bin
+ln -s "$old" bin/binnacle
+PATH=$work/bin:$PATH
 ip link add wire type bridge
-ip link set wire up
-# The fourth is a node.
-for n in 1 2 3 4; do
+# Else it has the lowest address of its ports, which changes when one is cut off.
+ip link set wire address 02:00:00:00:00:09 up
+ip address add 192.168.7.9/24 dev wire
+# The fourth and the fifth make another cluster.
+for n in 1 2 3 4 5; do
   mkdir "m$n"
   ip netns add "m$n"
   ip link add "to$n" type veth peer name eth0 netns "m$n"
@@ -47,22 +64,25 @@ for n in 1 2 3 4; do
 done
 
 step "three commands"
-on 1 binnacle up --advertise 192.168.7.1 --nodes 2 >m1.log 2>&1 &
-eventually 'Ctrl-C stops' cat m1.log
-read -ra join < <(grep 'binnacle up --join' m1.log)
-for n in 2 3; do on "$n" "${join[@]}" >"m$n.log" 2>&1 & done
-for n in 2 3; do eventually 'Ctrl-C stops' cat "m$n.log"; done
+up 1 --advertise 192.168.7.1 --nodes 2
+ready 1
+read -ra join < <(grep 'binnacle up --join' logs/m1.log)
+for n in 2 3; do up "$n" "${join[@]:2}"; done
+for n in 2 3; do ready "$n"; done
 eventually 'leads; 3 of 3 members answer' on 3 binnacle doctor
 eventually 'the clocks of the members agree' on 3 binnacle doctor
 eventually '^192.168.7.1,192.168.7.2,192.168.7.3$' servers 2
 
 step "the store wants a certificate on both of its ports"
-for port in 2379 2380; do
-  on 4 bash -c "exec 3<>/dev/tcp/192.168.7.1/$port" || fail "nothing listens on $port"
-  for scheme in http https; do
-    ! on 4 curl -sfk --max-time 10 "$scheme://192.168.7.1:$port/version" || fail "$scheme on $port answers anybody"
+wants_certificates() {
+  for port in 2379 2380; do
+    bash -c "exec 3<>/dev/tcp/192.168.7.$1/$port" || fail "nothing listens on $port"
+    for url in "http://192.168.7.$1" "https://192.168.7.$1" http://127.0.0.1; do
+      ! on "$1" curl -sfk --max-time 10 "$url:$port/version" || fail "$url:$port answers anybody"
+    done
   done
-done
+}
+wants_certificates 1
 
 step "a certificate is made to end tomorrow"
 pki=m2/binnacle-data/pki/store
@@ -70,12 +90,48 @@ openssl x509 -x509toreq -copy_extensions copyall -in $pki/member.crt -key $pki/m
   openssl x509 -req -copy_extensions copyall -CA $pki/ca.crt -CAkey $pki/ca.key -days 1 -out short.crt 2>/dev/null
 mv short.crt $pki/member.crt
 
-step "a node's files and its proxy"
-on 1 binnacle node-config --dir "$PWD/m4/etc" | on 4 sh >node.log
-read -ra proxy < <(grep 'gateway start' node.log)
-on 4 "${proxy[@]}" >proxy.log 2>&1 &
-as_node() { on 4 kubectl --request-timeout 15s --kubeconfig etc/bootstrap.kubeconfig "$@"; }
-eventually '^yes' as_node auth can-i create certificatesigningrequests -A
+step "a kubelet joins through its proxy, and runs a pod"
+configure_node() {
+  script() { on 1 binnacle node-config --dir "$work/node" >node.sh && echo written; }
+  eventually written script
+  sh node.sh >logs/node-config.log
+  # The taint keeps the pods of simulated nodes away.
+  { kubelet_settings; echo 'registerWithTaints: [{key: real, effect: NoSchedule}]'; } >>node/kubelet.yaml
+}
+start_kubelet() {
+  read -ra kubelet < <(tail -1 logs/node-config.log)
+  "${kubelet[@]}" --cert-dir "$work/node/pki" --node-ip 192.168.7.9 >>logs/kubelet.log 2>&1 &
+  kubelet_pid=$!
+}
+configure_node
+read -ra proxy < <(grep 'gateway start' logs/node-config.log)
+"${proxy[@]}" >logs/proxy.log 2>&1 &
+start_kubelet
+eventually "^$node +Ready" k 1 get node $node
+cat >m1/pod.yaml <<END
+apiVersion: v1
+kind: Pod
+metadata: {name: server}
+spec:
+  nodeName: $node
+  tolerations: [{operator: Exists}]
+  containers:
+  - name: server
+    image: $name
+    command: [sh, -c, 'cat /proc/sys/kernel/random/uuid >/tmp/index.html; exec httpd -f -p 2580 -h /tmp']
+    ports: [{containerPort: 2580}]
+END
+eventually 'created|unchanged|configured' k 1 apply -f pod.yaml
+eventually '^10[.]124[.]' k 1 get pod server -o 'jsonpath={.status.podIP}'
+pod_url=http://$(cat last):2580/
+eventually '^[0-9a-f-]{36}$' curl -s --max-time 10 "$pod_url"
+page=$(cat last)
+# usage: node_works N   The kubelet reports, that member reaches it, and the pod's first container still serves.
+node_works() {
+  changes k "$1" get lease -n kube-node-lease $node -o 'jsonpath={.spec.renewTime}'
+  eventually "^$page" k "$1" exec server -- cat /tmp/index.html
+  eventually "^$page" curl -s --max-time 10 "$pod_url"
+}
 
 for lost in 1 2 3; do
   step "machine $lost is cut off"
@@ -83,7 +139,7 @@ for lost in 1 2 3; do
   ip link set "to$lost" nomaster
   eventually 'created|exists' k $other create deployment "web-$lost" --image registry.example/web --replicas 2
   eventually '^2$' k $other get deployment "web-$lost" -o 'jsonpath={.status.readyReplicas}'
-  eventually '^yes' as_node auth can-i create certificatesigningrequests -A
+  node_works $other
   eventually "^$(printf '192.168.7.%s\n' 1 2 3 | grep -v "$lost\$" | paste -sd,)\$" servers $other
   eventually "at https://192.168.7.$lost:2380 does not answer" on $other binnacle doctor
   eventually 'no member leads' on $lost binnacle doctor
@@ -110,4 +166,71 @@ END
 eventually 'created|unchanged|configured' k 1 apply -f webhook.yaml
 eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' on 1 binnacle doctor
 ! grep service.example.com last || fail "a Service with a ready endpoint counts as unreachable"
+eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
+
+step "each member is upgraded while a client writes"
+cp m1/binnacle-data/pki/{ca.crt,admin.crt,admin.key} .
+# Prints the status of the answer, or of curl.
+write() {
+  curl -s -o /dev/null -w '%{http_code} %{exitcode}' --max-time 10 --cacert ca.crt --cert admin.crt --key admin.key \
+    --json "{\"metadata\": {\"name\": \"$1\"}}" https://127.0.0.1:6442/api/v1/namespaces/default/configmaps || true
+}
+touch writes
+(for ((count = 1; ; count++)); do echo "configmap/load-$count $(write "load-$count")" >>writes; sleep 0.2; done) &
+load=$!
+acknowledged() { grep -c ' 201 0$' writes; }
+ln -sf "$new" bin/binnacle
+for n in 1 2 3; do
+  changes acknowledged
+  stop "$(cat "m$n/binnacle-data/lock")"
+  changes acknowledged
+  rm "logs/m$n.log"
+  up "$n"
+  ready "$n"
+  eventually 'leads; 3 of 3 members answer' on "$n" binnacle doctor
+done
+
+step "the CA and the key of service accounts are rotated, and a member is cut off meanwhile"
+eventually '^ey' k 1 create token default
+token=$(cat last)
+as_account() { on 3 kubectl --request-timeout 10s --kubeconfig /dev/null --server https://192.168.7.3:6443 \
+  --certificate-authority "$work/ca.crt" --token "$token" auth whoami; }
+# The other command waits for the same things.
+on 2 binnacle rotate service-account-key >logs/rotate.log 2>&1 &
+rotating=$!
+eventually 'rotate ca --finish' on 1 binnacle rotate ca
+wait $rotating || true
+eventually 'pods may have tokens of the old key' on 2 binnacle rotate service-account-key
+eventually 'system:serviceaccount:default:default' as_account
+changes acknowledged
+stop $load
+eventually "system:node:$node is connected with a certificate of the old CA" on 1 binnacle rotate ca
+eventually "^$page" k 2 exec server -- cat /tmp/index.html
+configure_node
+stop $kubelet_pid
+start_kubelet
+ip link set to3 nomaster
+eventually 'A rotation needs every member' on 1 binnacle rotate ca --finish
+ip link set to3 master wire
+eventually '^3/3|no rotation' on 1 binnacle rotate ca --finish
+eventually '^3/3' on 2 binnacle rotate service-account-key --now
+eventually '^401' write late
+eventually 'Unauthorized' as_account
+node_works 3
+
+step "no write was refused, and every member has the $(acknowledged) that were acknowledged"
+# 60: curl has refused the server's certificate.
+! grep -E ' (401|403) | 60$' writes || fail "writes were refused"
+missing() { k "$1" get configmaps -o name >stored && { awk '$2 == 201 {print $1}' writes | grep -cvxFf stored; }; }
+for n in 1 2 3; do eventually '^0$' missing "$n"; done
+
+step "a member on loopback grows while it runs"
+up 4
+ready 4
+eventually 'binnacle up --join' on 4 binnacle member advertise 192.168.7.4
+read -ra join < <(grep 'binnacle up --join' last)
+up 5 "${join[@]:2}"
+ready 5
+eventually '^192.168.7.4,192.168.7.5$' servers 4
+wants_certificates 4
 step "all of it worked"

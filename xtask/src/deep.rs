@@ -58,6 +58,12 @@ const SUITES: &[Suite] = &[
                    done"#,
     },
     Suite {
+        name: "machines",
+        about: "three machines and a kubelet are upgraded under load, from BINNACLE_OLD or a build that has `up --join`",
+        script: r#"BINNACLE_OLD=${BINNACLE_OLD:-$(tests/releases/build.sh 81c5bb57)} \
+                     tests/clients/machines.sh target/debug/binnacle target/clients/kubernetes/bin"#,
+    },
+    Suite {
         name: "etcd-e2e",
         about: "etcd's own end-to-end tests of 3.4 and 3.6",
         script: "tests/clients/etcd-e2e/e2e-3.4.sh; tests/clients/etcd-e2e/common-3.6.sh",
@@ -101,6 +107,13 @@ const SUITES: &[Suite] = &[
         name: "packages",
         about: "the Debian package, the tar archive and the container image",
         script: "tests/clients/dist.sh target/debug/binnacle target/debug/xtask",
+    },
+    Suite {
+        name: "kubeadm",
+        about: "kubeadm init runs the container image in its static pods",
+        script:
+            "target/debug/xtask dist --binary target/debug/binnacle --compression 1 --out target/static-pods
+                 tests/clients/static-pods.sh target/static-pods/image target/clients/kubernetes/bin",
     },
     Suite { name: "install", about: "cargo install from a git URL", script: "tests/clients/install.sh" },
     Suite {
