@@ -107,14 +107,31 @@ uid=$(field deployment/web .metadata.uid)
 eventually "^$uid $uid\$" field replicasets '.items[*].metadata.ownerReferences[*].uid'
 
 step "undelete a namespace"
+for claim in kept lost; do
+  kubectl -n shop create -f - <<END
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: $claim}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+END
+  kubectl -n shop run "$claim" --image=registry.example/db --overrides="{\"spec\": {\"volumes\": [{\"name\": \"v\", \"persistentVolumeClaim\": {\"claimName\": \"$claim\"}}]}}"
+  eventually Bound field "pvc/$claim" .status.phase
+done
+kept=$(field pvc/kept .spec.volumeName) lost=$(field pvc/lost .spec.volumeName)
+kubectl patch pv "$kept" -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
 backed_up
 before=$(date -u +%FT%T.%3NZ)
 kubectl delete namespace shop --timeout=180s
+eventually NotFound kubectl get pv "$lost"
+eventually Released field "pv/$kept" .status.phase
 backed_up
 binnacle ctl compact "$(revision)" --physical
 says 'would come back' binnacle undelete namespace shop --dry-run
 refuses NotFound kubectl get namespace shop
 says 'jobs \(1\): left out, because they had finished' binnacle undelete namespace shop
+printed "shop/kept: .*; with its volume $kept"
+printed "shop/lost: .*which was deleted: .*undelete pv $lost"
+eventually Bound field pvc/kept .status.phase
 kubectl -n shop rollout status deployment web --timeout=180s
 says "^$address\$" field service/web .spec.clusterIP
 says aHVudGVyMg== field secret/password .data.word

@@ -16,6 +16,8 @@ pub enum Keys {
         prefix: String,
         since_revision: i64,
         since_ms: i64,
+        /// Keys before this one are left out.
+        from: String,
     },
 }
 
@@ -24,6 +26,8 @@ pub struct KeyChanges {
     pub changes: Vec<KeyChange>,
     /// Sentences about what the store could not see.
     pub limits: Vec<String>,
+    /// The first of the deleted keys that had no room.
+    pub rest: Option<Bytes>,
 }
 
 pub struct KeyChange {

@@ -47,6 +47,9 @@ pub struct Query {
     /// With `only_deleted`: the first revision or the first time of these deletions. `None`: only the newest one.
     #[prost(message, optional, tag = 5)]
     pub since: Option<Moment>,
+    /// With `is_prefix`: keys before this one are left out.
+    #[prost(bytes = "bytes", tag = 6)]
+    pub from: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -57,6 +60,9 @@ pub struct Answer {
     /// Sentences about what the search could not see. Empty if it has found all that was asked for.
     #[prost(string, repeated, tag = 2)]
     pub limits: Vec<String>,
+    /// The query for the deleted keys that had no room in this answer.
+    #[prost(message, optional, tag = 3)]
+    pub rest: Option<Query>,
 }
 
 /// The past of one member.
@@ -128,7 +134,7 @@ impl History {
                     "Changes before the member's start at {start} have no times; ask by revision."
                 ));
             }
-            return Ok(Answer { changes: reader.search.into_changes(), limits: reader.limits });
+            return Ok(reader.search.into_answer(query, reader.limits));
         }
     }
 }

@@ -119,9 +119,16 @@ impl KeyHistory for OwnHistory {
     fn read(&self, keys: Keys, limit: u32) -> BoxFuture<'_, Result<KeyChanges, String>> {
         let query = match keys {
             Keys::One(key) => Query { key: key.into(), limit, ..Query::default() },
-            Keys::Deleted { prefix, since_revision, since_ms } => {
+            Keys::Deleted { prefix, since_revision, since_ms, from } => {
                 let since = Some(Moment { revision: since_revision, time_ms: since_ms });
-                Query { key: prefix.into(), is_prefix: true, limit, only_deleted: true, since }
+                Query {
+                    key: prefix.into(),
+                    is_prefix: true,
+                    limit,
+                    only_deleted: true,
+                    since,
+                    from: from.into(),
+                }
             }
         };
         let change = |change: Change| KeyChange {
@@ -136,6 +143,7 @@ impl KeyHistory for OwnHistory {
             Ok(KeyChanges {
                 changes: answer.changes.into_iter().map(change).collect(),
                 limits: answer.limits,
+                rest: answer.rest.map(|rest| rest.from),
             })
         })
     }

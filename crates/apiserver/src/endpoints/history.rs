@@ -2,8 +2,9 @@
 //!
 //! `NAME/history?limit=N` returns the changes of one object, newest first. With `deletedSinceRevision` or
 //! `deletedSinceTime`, the name is ignored, and it returns the last changes of each object that was deleted since, and
-//! whose name begins with `prefix`. Invariant: the caller may read the subresource, and may also get or list the
-//! objects themselves, so the past shows nobody a kind that is closed to them. Not here: the search (past.rs).
+//! whose name begins with `prefix`; `continue` in a large answer is the parameter for its rest. Invariant: the caller
+//! may read the subresource, and may also get or list the objects themselves, so the past shows nobody a kind that is
+//! closed to them. Not here: the search (past.rs).
 
 use std::collections::HashSet;
 
@@ -47,22 +48,28 @@ pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Respon
     // One more, for the manager of the oldest change.
     let limit: u32 = limit.unwrap_or(LIMIT_DEFAULT);
     let read = store.read(keys, limit + 1).await;
-    let KeyChanges { changes, limits } = read.map_err(Status::service_unavailable)?;
+    let KeyChanges { changes, limits, rest } = read.map_err(Status::service_unavailable)?;
     // As text at once, because trees are many times as large.
     let mut body = br#"{"items":["#.to_vec();
     for (place, changes) in changes.chunk_by(|one, next| one.key == next.key).enumerate() {
         body.extend((place > 0).then_some(b','));
         response::write_json(&mut body, &describe(&call, changes, limit as usize).await);
     }
-    body.extend(format!(r#"],"limits":{}}}"#, json!(limits)).into_bytes());
+    let rest = rest.map(|key| item_of(&call, &key));
+    body.extend(format!(r#"],"limits":{},"continue":{}}}"#, json!(limits), json!(rest)).into_bytes());
     Ok(response::bytes(StatusCode::OK, HeaderValue::from_static("application/json"), body))
+}
+
+/// `NAMESPACE/NAME`, or `NAME`.
+fn item_of(call: &Call<'_>, key: &[u8]) -> String {
+    let root = call.server.cacher().key(call.resource.stored(), "");
+    String::from_utf8_lossy(key.get(root.len()..).unwrap_or_default()).into_owned()
 }
 
 /// The first `limit` changes of one object.
 async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize) -> Value {
     let (resource, cacher) = (&call.resource, call.server.cacher());
-    let item = changes[0].key.get(cacher.key(resource.stored(), "").len()..).unwrap_or_default();
-    let item = String::from_utf8_lossy(item);
+    let item = item_of(call, &changes[0].key);
     let (namespace, name) = item.split_once('/').unwrap_or(("", &item));
     let mut versions = Vec::new();
     for KeyChange { value, revision, .. } in changes {
@@ -113,6 +120,10 @@ fn keys(call: &Call<'_>) -> Result<Keys, Status> {
             prefix: key(&prefix),
             since_revision: revision.unwrap_or(0),
             since_ms: time_us.unwrap_or(0) / 1000,
+            from: call
+                .server
+                .cacher()
+                .key(call.resource.stored(), &query_value(call.query(), "continue").unwrap_or_default()),
         },
     })
 }

@@ -1,6 +1,7 @@
 //! Collects the answer to a query from changes that arrive newest first.
 //!
-//! Invariant: a change may arrive twice, from the store and from the backup; it counts once.
+//! Invariants: a change may arrive twice, from the store and from the backup; it counts once. An answer that grows too
+//! large gives up its last keys, and is complete for those before them.
 //! Not here: where the changes come from (history.rs).
 
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mvcc::KeyRange;
 
-use super::Query;
+use super::{Answer, Query};
 use crate::{Change, Error, Moment};
 
 const SIZE_BYTES_MAX: usize = 64 << 20;
@@ -25,6 +26,11 @@ pub(super) struct Search {
     /// Keys that need more changes.
     open: usize,
     size_bytes: usize,
+    size_bytes_max: usize,
+    /// The first key that was given up.
+    rest: Option<Bytes>,
+    /// Whether the changes of one key alone were too large.
+    is_cut: bool,
 }
 
 struct Versions {
@@ -36,8 +42,14 @@ struct Versions {
 impl Search {
     pub(super) fn new(query: &Query) -> Search {
         let key = query.key.clone();
+        let range = if query.is_prefix {
+            let (start, end) = KeyRange::prefix(key).to_wire();
+            KeyRange::from_wire(start.max(query.from.clone()), end)
+        } else {
+            KeyRange::Key(key)
+        };
         Search {
-            range: if query.is_prefix { KeyRange::prefix(key) } else { KeyRange::Key(key) },
+            range,
             limit: query.limit.max(1) as usize,
             only_deleted: query.only_deleted,
             since: query.since,
@@ -45,6 +57,9 @@ impl Search {
             found: BTreeMap::new(),
             open: 0,
             size_bytes: 0,
+            size_bytes_max: SIZE_BYTES_MAX,
+            rest: None,
+            is_cut: false,
         }
     }
 
@@ -55,7 +70,7 @@ impl Search {
 
     pub(super) fn is_done(&self) -> bool {
         let is_only_key = matches!(self.range, KeyRange::Key(_)) && !self.found.is_empty();
-        self.open == 0 && (!self.takes_new_keys || is_only_key)
+        self.range.is_empty() || self.open == 0 && (!self.takes_new_keys || is_only_key)
     }
 
     /// Says that all changes after this moment have arrived.
@@ -91,11 +106,36 @@ impl Search {
             self.open -= usize::from(!*is_open);
             self.size_bytes += change.size_bytes();
         }
-        if self.size_bytes > SIZE_BYTES_MAX { Err(Error::TooLarge(SIZE_BYTES_MAX >> 20)) } else { Ok(()) }
+        self.make_room()
     }
 
-    pub(super) fn into_changes(self) -> Vec<Change> {
-        self.found.into_values().flat_map(|versions| versions.changes).collect()
+    fn make_room(&mut self) -> Result<(), Error> {
+        while self.size_bytes > self.size_bytes_max && self.found.len() > 1 {
+            // Another part of the range might have a newer deletion.
+            self.since.ok_or(Error::TooLarge(SIZE_BYTES_MAX >> 20))?;
+            let Some((key, Versions { changes, is_open })) = self.found.pop_last() else { break };
+            self.open -= usize::from(is_open);
+            self.size_bytes -=
+                size_of::<Versions>() + key.len() + changes.iter().map(Change::size_bytes).sum::<usize>();
+            self.range = KeyRange::Span { start: self.range.start().clone(), end: key.clone() };
+            self.rest = Some(key);
+        }
+        if self.size_bytes > self.size_bytes_max {
+            self.found.values_mut().for_each(|only| only.is_open = false);
+            self.is_cut |= std::mem::take(&mut self.open) > 0;
+        }
+        Ok(())
+    }
+
+    pub(super) fn into_answer(self, query: &Query, mut limits: Vec<String>) -> Answer {
+        limits.extend(
+            self.is_cut.then(|| format!("Only the newest {} MiB of changes are read.", SIZE_BYTES_MAX >> 20)),
+        );
+        Answer {
+            changes: self.found.into_values().flat_map(|versions| versions.changes).collect(),
+            limits,
+            rest: self.rest.map(|from| Query { from, since: self.since, ..query.clone() }),
+        }
     }
 }
 
@@ -117,14 +157,36 @@ mod tests {
     ];
 
     fn found(query: Query) -> String {
-        let mut search = Search::new(&query);
+        found_within(query, SIZE_BYTES_MAX)
+    }
+
+    /// With a `|` between two answers.
+    fn found_within(query: Query, size_bytes_max: usize) -> String {
+        let mut search = Search { size_bytes_max, ..Search::new(&query) };
         for (key, revision, version) in NEWEST_FIRST.into_iter().chain(NEWEST_FIRST) {
             let change =
                 Change { key: key.into(), revision, version, time_ms: revision * 1000, ..Change::default() };
             search.add(&change).unwrap();
         }
         let text = |change: &Change| format!("{}{}", change.key.escape_ascii(), change.revision);
-        search.into_changes().iter().map(text).collect::<Vec<_>>().join(" ")
+        let Answer { changes, rest, .. } = search.into_answer(&query, Vec::new());
+        let rest = rest.map(|rest| format!("| {}", found_within(rest, size_bytes_max)));
+        changes.iter().map(text).chain(rest).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn what_has_no_room_is_in_the_next_answer_and_one_key_keeps_its_newest_changes() {
+        let change_bytes = Change { key: "b".into(), ..Change::default() }.size_bytes();
+        let room = |keys, changes| keys * (size_of::<Versions>() + 1) + changes * change_bytes;
+        let deleted =
+            |since| Query { is_prefix: true, only_deleted: true, limit: 9, since, ..Query::default() };
+        let since = Some(Moment { revision: 6, time_ms: 0 });
+        assert_eq!(found_within(deleted(since), room(2, 3)), "b8 b5 b4 | c8 d6 d3");
+        assert_eq!(found_within(deleted(None), room(2, 3)), "b8 b5 b4 | c8");
+        assert_eq!(
+            found_within(Query { key: "b".into(), limit: 9, ..Query::default() }, room(1, 1)),
+            "b8 b5"
+        );
     }
 
     #[test]

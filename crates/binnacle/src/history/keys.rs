@@ -1,5 +1,6 @@
 //! The history of a key, and the return of deleted keys, by a connection to the store.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ struct Store {
 /// Newest first, and what the store could not see.
 pub(super) async fn steps(access: &StoreAccess, key: &str, limit: u32) -> Result<(Vec<Step>, Vec<String>)> {
     let query = Query { key: key.to_owned().into(), limit, ..Query::default() };
-    let Answer { changes, limits } = Store::open(access).await?.read(query).await?;
+    let Answer { changes, limits, .. } = Store::open(access).await?.read(query).await?;
     let step = |change: &Change| Step {
         moment: change.moment(),
         action: match change.version {
@@ -50,10 +51,16 @@ pub(super) async fn steps(access: &StoreAccess, key: &str, limit: u32) -> Result
 
 pub(super) async fn undelete(options: &Undelete, key: &str, since: Option<Moment>) -> Result<()> {
     let store = Store::open(&options.subject.store).await?;
-    let query =
-        Query { key: key.to_owned().into(), is_prefix: options.prefix, limit: 2, only_deleted: true, since };
-    let Answer { changes, limits } = store.read(query).await?;
-    say_limits(&limits);
+    let (key, is_prefix) = (key.to_owned().into(), options.prefix);
+    let mut next = Some(Query { key, is_prefix, limit: 2, only_deleted: true, since, ..Query::default() });
+    let (mut changes, mut limits) = (Vec::new(), BTreeSet::new());
+    while let Some(query) = next {
+        let answer = store.read(query).await?;
+        changes.extend(answer.changes);
+        limits.extend(answer.limits);
+        next = answer.rest;
+    }
+    say_limits(&Vec::from_iter(limits));
     let revive = async |changes: &[Change]| {
         let outcome = match changes {
             [deletion, last] if !last.is_deletion() => store.revive(deletion, last, options).await,

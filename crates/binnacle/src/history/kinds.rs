@@ -2,13 +2,13 @@
 
 use apimachinery::views::batchv1::{Job, JobMut};
 use apimachinery::views::corev1::{
-    Endpoints, PersistentVolumeClaim, PersistentVolumeMut, Pod, PodMut, Secret, SecretMut, Service,
-    ServiceMut,
+    Endpoints, PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut, Pod, PodMut, Secret, SecretMut,
+    Service, ServiceMut,
 };
 use apimachinery::views::{View as _, ViewMut as _};
 use apimachinery::{kinds, meta};
-use kubeclient::ApiResource;
-use serde_json::Value;
+use kubeclient::{ApiResource, Client, Patch};
+use serde_json::{Value, json};
 
 use super::plan::Former;
 
@@ -91,16 +91,55 @@ pub(super) fn detach(resource: &ApiResource, object: &mut Value) -> Option<Strin
         }
         ("", "persistentvolumeclaims") => {
             meta::of_mut(object).remove_annotation("pv.kubernetes.io/bind-completed");
-            let volume = Some(PersistentVolumeClaim::of(object).spec().volume_name())
-                .filter(|name| !name.is_empty())?;
-            return Some(format!(
-                "it waits for the volume {volume}: remove spec.claimRef.uid there, or undelete it"
-            ));
         }
         ("", "persistentvolumes") => _ = PersistentVolumeMut::of(object).spec().claim_ref().uid().remove(),
         _ => {}
     }
     None
+}
+
+/// Gives a claim that has come back its volume, if that was retained for it. Returns what the user must know.
+pub(super) async fn reattach(
+    client: &Client,
+    former: &Former<'_>,
+    now: &Value,
+    is_dry_run: bool,
+) -> Option<String> {
+    let volume = PersistentVolumeClaim::of(&former.object).spec().volume_name();
+    if name(former.resource) != ("", "persistentvolumeclaims") || volume.is_empty() {
+        return None;
+    }
+    let volumes = client.api("", "v1", "persistentvolumes");
+    let outcome = async {
+        let Some(found) = volumes.get_opt(volume).await? else {
+            return Ok(format!(
+                "it waits for its volume, which was deleted: delete the claim and make a new one, or if the disk is still there, undelete pv {volume}"
+            ));
+        };
+        let (spec, own) = (PersistentVolume::of(&found).spec(), meta::of(&found));
+        let claim = spec.claim_ref();
+        if claim.uid() == former.meta().uid() {
+            // Otherwise its provisioner may be deleting the data already.
+            if spec.persistent_volume_reclaim_policy() != "Retain" || own.deletion_timestamp().is_some() {
+                return Ok(format!("it waits for its volume {volume}, which is not retained"));
+            }
+            if !is_dry_run {
+                let mut patch = json!({"spec": {"claimRef": {"uid": null}}});
+                meta::of_mut(&mut patch).set_resource_version(own.resource_version());
+                volumes.patch(volume, &Patch::Merge(patch)).await?;
+            }
+        } else if !["", meta::of(now).uid()].contains(&claim.uid()) {
+            return Ok(format!(
+                "its volume {volume} belongs to the claim {}/{}",
+                claim.namespace(),
+                claim.name()
+            ));
+        }
+        Ok(format!("with its volume {volume}"))
+    };
+    Some(outcome.await.unwrap_or_else(|error: kubeclient::Error| {
+        format!("it waits for its volume {volume} until spec.claimRef.uid is removed there: {error}")
+    }))
 }
 
 /// For a second attempt, removes what another object may have taken meanwhile, and says what that is.

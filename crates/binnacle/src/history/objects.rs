@@ -24,10 +24,12 @@ pub(super) struct Cluster {
     pub(super) namespace: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Answer {
     pub(super) items: Vec<Item>,
     pub(super) limits: Vec<String>,
+    #[serde(rename = "continue")]
+    rest: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -108,7 +110,7 @@ impl Cluster {
 
     /// Newest first, and what the server could not see.
     pub(super) async fn steps(&self, kind: &str, name: &str, limit: u32) -> Result<(Vec<Step>, Vec<String>)> {
-        let Answer { items, limits } = self.history(self.find(kind).await?, name, limit).await?;
+        let Answer { items, limits, .. } = self.history(self.find(kind).await?, name, limit).await?;
         let text = |mut object: Value| {
             meta::of_mut(&mut object).set_managed_fields(Vec::new()).set_resource_version("");
             yaml::encode(&object)
@@ -151,7 +153,21 @@ impl Cluster {
         let time = since.time().map(|time| format!("&deletedSinceTime={time}")).unwrap_or_default();
         let query =
             format!("limit={DELETION_STEPS_MAX}&prefix={prefix}&deletedSinceRevision={revision}{time}");
-        self.ask(resource, namespace, "-", &query).await
+        let (mut all, mut next) = (Answer::default(), Some(String::new()));
+        while let Some(from) = next {
+            let query = format!("{query}&continue={}", escaped(&from));
+            let Answer { mut items, limits, rest } = self.ask(resource, namespace, "-", &query).await?;
+            // The versions before the last whole one would only take memory.
+            for Item { changes, .. } in &mut items {
+                let is_whole = |object: &Value| meta::of(object).deletion_timestamp().is_none();
+                let last = changes.iter().position(|change| change.object.as_ref().is_some_and(is_whole));
+                changes.truncate(last.map_or(usize::MAX, |last| last + 1));
+            }
+            all.items.extend(items);
+            all.limits.extend(limits);
+            next = rest;
+        }
+        Ok(all)
     }
 
     async fn ask(&self, resource: &ApiResource, namespace: &str, name: &str, query: &str) -> Result<Answer> {

@@ -121,7 +121,7 @@ impl<'a> Plan<'a> {
         name: &str,
         since: Option<Moment>,
     ) -> Result<()> {
-        let Answer { items, limits } = cluster.history(resource, name, CHANGES_MAX).await?;
+        let Answer { items, limits, .. } = cluster.history(resource, name, CHANGES_MAX).await?;
         let label = label(resource, cluster.namespace_of(resource), name);
         let current = items.first().and_then(|item| item.changes.first()?.object.as_ref()).map(meta::of);
         let (exists, is_ending) =
@@ -159,7 +159,7 @@ impl<'a> Plan<'a> {
     fn formers(
         &mut self,
         resource: &'a ApiResource,
-        Answer { items, limits }: Answer,
+        Answer { items, limits, .. }: Answer,
         counts: bool,
     ) -> Vec<Former<'a>> {
         self.limits.extend(limits);

@@ -1,7 +1,8 @@
 //! Creates the objects of a plan through the API, then gives them back their owners and field managers.
 //!
-//! Invariants: what exists is left as it is, except for what controllers put into a namespace that was just created. No
-//! object refers to an owner before that one exists, so the garbage collector deletes none.
+//! Invariants: what exists is left as it is, except for what controllers put into a namespace that was just created,
+//! and the retained volume of a claim. No object refers to an owner before that one exists, so the garbage collector
+//! deletes none.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,8 @@ pub(super) async fn run(cluster: &Cluster, plan: Plan<'_>, is_dry_run: bool) -> 
     let mut created = Vec::new();
     for former in &objects {
         let now = match reviver.create(former).await {
-            Ok((now, notes)) => {
+            Ok((now, mut notes)) => {
+                notes.extend(kinds::reattach(&cluster.client, former, &now, is_dry_run).await);
                 tell(former, &[vec![format!("as before {}", former.began)], notes].concat().join("; "));
                 created.push(former);
                 Some(now)
