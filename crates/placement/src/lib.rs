@@ -8,4 +8,4 @@ mod node_affinity;
 mod taints;
 
 pub use node_affinity::{NodeSelector, PreferredTerm};
-pub use taints::{Taint, Toleration, tolerates};
+pub use taints::{Taint, Toleration, tolerated_by_daemons, tolerates};

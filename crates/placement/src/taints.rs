@@ -36,6 +36,21 @@ pub fn tolerates(toleration: corev1::Toleration<'_>, taint: corev1::Taint<'_>) -
     Toleration::<&str>::of(toleration).tolerates(&Taint::<&str>::of(taint))
 }
 
+/// Keys and effects of the taints that each pod of a DaemonSet tolerates: it stays on a node with problems.
+pub fn tolerated_by_daemons(template: corev1::PodSpec<'_>) -> Vec<(&'static str, &'static str)> {
+    let mut taints = vec![
+        ("node.kubernetes.io/not-ready", "NoExecute"),
+        ("node.kubernetes.io/unreachable", "NoExecute"),
+        ("node.kubernetes.io/disk-pressure", "NoSchedule"),
+        ("node.kubernetes.io/memory-pressure", "NoSchedule"),
+        ("node.kubernetes.io/pid-pressure", "NoSchedule"),
+        ("node.kubernetes.io/unschedulable", "NoSchedule"),
+    ];
+    taints
+        .extend(template.host_network().then_some(("node.kubernetes.io/network-unavailable", "NoSchedule")));
+    taints
+}
+
 impl<'a, S: From<&'a str>> Taint<S> {
     pub fn of(taint: corev1::Taint<'a>) -> Self {
         Taint { key: taint.key().into(), value: taint.value().into(), effect: taint.effect().into() }

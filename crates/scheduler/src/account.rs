@@ -5,19 +5,21 @@
 
 use std::sync::Arc;
 
-use apimachinery::views::{View, ViewMut, binnaclev1alpha1, corev1};
+use apimachinery::views::{List, View, ViewMut, binnaclev1alpha1, corev1};
 use apimachinery::{Value, meta};
-use kubeclient::{Client, Error, ListOptions};
+use kubeclient::{Client, Error};
 use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::cycle::{Attempt, Outcome, RejectedNode};
 use crate::decision::{rejected, scored};
-use crate::devices::extended::belongs_to;
 use crate::pod::Pod;
 use crate::preemption::{Search, pick};
 use crate::profile::Profile;
-use crate::watches::{SOURCES, Source, UNFINISHED};
+use crate::remedy::summarize;
+use crate::snapshot::Snapshot;
+
+pub use crate::remedy::{NodeGroup, Remedy};
 
 /// Why a pod is, would or would not be on each node.
 #[derive(Clone, Debug)]
@@ -30,82 +32,38 @@ pub struct Account {
     pub preemption: Option<String>,
 }
 
-/// The cluster at one resource version.
-struct State {
-    cluster: Cluster,
-    /// Pods that have no node.
-    pending: Vec<Pod>,
-    revision: String,
+impl Account {
+    /// What would have to change on the rejected nodes. Nodes that need the same share an entry.
+    pub fn remedies(&self) -> Vec<Remedy> {
+        let nodes = binnaclev1alpha1::DecisionStatus::of(&self.status).nodes().iter();
+        summarize(nodes.map(|node| {
+            // Only an account has this field.
+            let remedies = List::<&str>::of(&node.json()["remedies"]).iter().map(str::to_owned);
+            (node.name(), Vec::from_iter(node.reasons()).join(", "), remedies.collect())
+        }))
+    }
 }
 
 /// Places the pod again, as if it had no node yet. `revision` is the resource version of the state to use, if the API
 /// server still has it; else, or if it is empty, the current state is used.
 pub async fn account(client: &Client, pod: &Value, revision: &str) -> Result<Account, Error> {
-    let state = match revision {
-        "" => read(client, pod, "").await?,
-        revision => match read(client, pod, revision).await {
-            Err(Error::Status(status)) if status.code != 403 => read(client, pod, "").await?,
-            other => other?,
-        },
+    let mut state = match Snapshot::read(client, revision).await {
+        Err(Error::Status(status)) if status.code != 403 && !revision.is_empty() => {
+            Snapshot::read(client, "").await?
+        }
+        other => other?,
     };
+    state.remove_pod(meta::of(pod).uid());
     let mut unplaced = pod.clone();
     corev1::PodMut::of(&mut unplaced).spec().node_name().remove();
     let placed_on = corev1::Pod::of(pod).spec().node_name();
     Ok(explain(&Pod::parse(Arc::new(unplaced)), placed_on, &state))
 }
 
-async fn read(client: &Client, pod: &Value, revision: &str) -> Result<State, Error> {
-    let mut state = State { cluster: Cluster::default(), pending: Vec::new(), revision: revision.to_owned() };
-    // The first list fixes the revision of the others.
-    for (source, group, version, plural) in SOURCES {
-        let options = ListOptions {
-            field_selector: if source == Source::Pods { UNFINISHED.to_owned() } else { String::new() },
-            resource_version: state.revision.clone(),
-            resource_version_match: if state.revision.is_empty() { "" } else { "Exact" }.to_owned(),
-            ..ListOptions::default()
-        };
-        let list = match client.api(group, version, plural).list(&options).await {
-            Err(error) if matches!(source, Source::Devices(_)) && error.is_not_found() => continue,
-            other => other?,
-        };
-        if state.revision.is_empty() {
-            state.revision = list.resource_version;
-        }
-        for object in list.items.into_iter().map(Arc::new) {
-            match source {
-                Source::Nodes => drop(state.cluster.update_node(&object)),
-                Source::Namespaces => state.cluster.update_namespace(&object),
-                Source::Storage(kind) => state.cluster.storage.apply(kind, &object),
-                Source::Workloads(kind) => state.cluster.workloads.apply(kind, &object),
-                // The pod is placed as if it had no node, so it has no such claim either.
-                Source::Devices(_) if belongs_to(&object, meta::of(pod).uid()) => {}
-                Source::Devices(kind) => drop(state.cluster.devices.apply(kind, &object)),
-                Source::Pods if meta::of(&object).uid() == meta::of(pod).uid() => {}
-                Source::Pods => state.add_pod(Pod::parse(object)),
-            }
-        }
-    }
-    state.cluster.update_node_order();
-    Ok(state)
-}
-
-impl State {
-    fn add_pod(&mut self, pod: Pod) {
-        if pod.node_name.is_empty() {
-            if !pod.nominated_node.is_empty() {
-                let node = pod.nominated_node.clone();
-                self.cluster.nominate(Arc::new(Pod::parse(pod.object.clone())), &node);
-            }
-            self.pending.push(pod);
-        } else {
-            self.cluster.update_pod(Arc::new(pod));
-        }
-    }
-}
-
-fn explain(pod: &Pod, placed_on: &str, state: &State) -> Account {
+fn explain(pod: &Pod, placed_on: &str, state: &Snapshot) -> Account {
+    let cluster = state.cluster();
     let profile = Profile::new(&pod.scheduler_name);
-    let mut attempt = Attempt::start_with_all(&profile, pod, &state.cluster);
+    let mut attempt = Attempt::start_with_all(&profile, pod, &cluster);
     attempt.score();
     let mut nodes: Vec<Value> = attempt
         .scores
@@ -155,16 +113,16 @@ fn explain(pod: &Pod, placed_on: &str, state: &State) -> Account {
         "truncated": false,
         "nodes": nodes,
     });
-    let held = if placed_on.is_empty() { held(pod, state) } else { Vec::new() };
+    let held = if placed_on.is_empty() { held(pod, state, &cluster) } else { Vec::new() };
     Account { status, held, preemption }
 }
 
 /// Reasons why the scheduler does not try the pod yet.
-fn held(pod: &Pod, state: &State) -> Vec<String> {
+fn held(pod: &Pod, state: &Snapshot, cluster: &Cluster) -> Vec<String> {
     if !pod.scheduling_gates.is_empty() {
         return vec![format!("scheduling gates hold the pod: {}", pod.scheduling_gates.join(", "))];
     }
-    if let Some(node) = state.cluster.node(&pod.nominated_node) {
+    if let Some(node) = cluster.node(&pod.nominated_node) {
         let leaving = node.pods().iter().filter(|other| other.preempted);
         let mut awaited: Vec<String> =
             leaving.map(|other| format!("the end of {}", other.full_name())).collect();
@@ -176,7 +134,7 @@ fn held(pod: &Pod, state: &State) -> Vec<String> {
         pod.view().status().conditions().iter().any(|condition| condition.type_() == "PodScheduled")
     };
     let order = |pod: &Pod| (-pod.priority, meta::of(&pod.object).creation_timestamp().to_owned());
-    let first = state.pending.iter().filter(|other| {
+    let first = state.pending().filter(|other| {
         other.scheduler_name == pod.scheduler_name
             && !other.deleting
             && !tried(other)

@@ -10,9 +10,11 @@ pub mod account;
 pub mod command;
 mod configuration;
 mod extender;
+pub mod forecast;
 mod monitor;
 mod records;
 mod scheduling;
+mod snapshot;
 mod throttle;
 mod watches;
 mod writer;
@@ -25,6 +27,7 @@ mod plugins;
 mod preemption;
 mod profile;
 mod queue;
+mod remedy;
 
 // Pure logic: the state that decisions are made on.
 mod cluster;

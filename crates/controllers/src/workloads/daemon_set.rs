@@ -207,18 +207,8 @@ fn node_of(pod: Pod<'_>) -> &str {
 /// Daemon pods stay on nodes with problems, and are created on nodes that are not ready yet.
 fn tolerations(template: PodSpec<'_>) -> Vec<Value> {
     let mut all = template.tolerations().as_slice().to_vec();
-    let taints = [
-        ("not-ready", "NoExecute"),
-        ("unreachable", "NoExecute"),
-        ("disk-pressure", "NoSchedule"),
-        ("memory-pressure", "NoSchedule"),
-        ("pid-pressure", "NoSchedule"),
-        ("unschedulable", "NoSchedule"),
-    ];
-    let network = template.host_network().then_some(("network-unavailable", "NoSchedule"));
-    for (taint, effect) in taints.into_iter().chain(network) {
-        let toleration =
-            json!({"key": format!("node.kubernetes.io/{taint}"), "operator": "Exists", "effect": effect});
+    for (key, effect) in placement::tolerated_by_daemons(template) {
+        let toleration = json!({"key": key, "operator": "Exists", "effect": effect});
         let identity =
             |known: Toleration<'_>| [known.key(), known.operator(), known.value(), known.effect()].join(" ");
         let wanted = identity(Toleration::of(&toleration));
