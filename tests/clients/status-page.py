@@ -2,8 +2,9 @@
 """The status page in a real browser, without a window: status-page.py BINARY [PICTURES]
 
 Starts a control plane with `binnacle up`, opens its page in Chromium, and compares what the page shows with what the API
-says. Then it uses the page with the keyboard, on a phone's screen, light and dark. With a second argument it leaves
-pictures in that folder. Needs chromium and kubectl. Chromium is driven by its DevTools protocol over two pipes.
+says. Then it uses the page with the keyboard, on a phone's screen, light and dark, and with many nodes (STATUS_PAGE_NODES,
+by default 120). With a second argument it leaves pictures in that folder.
+Needs chromium and kubectl. Chromium is driven by its DevTools protocol over two pipes.
 """
 
 import base64
@@ -110,9 +111,9 @@ def until(what: str, look: Callable[[], Any]) -> Any:
 
 
 @contextmanager
-def control_plane(binary: str, folder: pathlib.Path) -> Iterator[str]:
+def control_plane(binary: str, folder: pathlib.Path, nodes: str) -> Iterator[str]:
     """Runs `binnacle up` and yields the address of its page."""
-    command = [binary, "up", "--nodes=3", "--api=0", "--store=0", "--peer=0", "--dir", str(folder)]
+    command = [binary, "up", nodes, "--api=0", "--store=0", "--peer=0", "--dir", str(folder)]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     assert process.stdout
     try:
@@ -178,12 +179,7 @@ STUCK = {
 }
 
 
-def check(browser: Browser, link: str, folder: pathlib.Path, pictures: pathlib.Path | None) -> None:
-    def picture(name: str) -> None:
-        if pictures:
-            data = browser.call("Page.captureScreenshot", format="png")["data"]
-            (pictures / f"{name}.png").write_bytes(base64.b64decode(data))
-
+def check(browser: Browser, link: str, folder: pathlib.Path, picture: Callable[[str], None]) -> None:
     kubectl(folder, "create", "deployment", "web", "--image=registry.example/web", "--replicas=5")
     kubectl(folder, "create", "-f", "-", standard_input=json.dumps(STUCK))
     kubectl(folder, "rollout", "status", "deployment", "web", "--timeout=60s")
@@ -223,15 +219,17 @@ def check(browser: Browser, link: str, folder: pathlib.Path, pictures: pathlib.P
     assert browser.ask(focused) == "default/stuck", browser.ask("document.activeElement.outerHTML")
     browser.press("Enter", 13, "\r")
     until("Enter opens the account of the pod", lambda: browser.ask("document.getElementById('pod').open"))
-    steps = browser.ask("document.getElementById('steps').textContent")
-    assert "didn't match Pod's node affinity/selector" in steps, steps
+    steps = "document.getElementById('steps').textContent"
+    until("it says why the pod waits", lambda: "didn't match Pod's node affinity/selector" in browser.ask(steps))
+    remedy = "node-1, node-2, node-3the node needs the label disk=fast"
+    until("it says what would have to change", lambda: remedy in browser.ask(steps))
     picture("pod-phone")
     browser.screen(1280, 900, "light")
     time.sleep(0.3)
     picture("pod")
     browser.press("Escape", 27)
     assert not browser.ask("document.getElementById('pod').open")
-    assert browser.ask(focused) == "default/stuck", "the focus is where it was"
+    until("the focus is where it was", lambda: browser.ask(focused) == "default/stuck")
 
     browser.ask("document.getElementById('a-user').value = 'jane'; document.querySelector('#access button').click()")
     until("it tells who may do what", lambda: browser.ask("document.getElementById('answer').textContent")[:3] == "No.")
@@ -245,6 +243,87 @@ def check(browser: Browser, link: str, folder: pathlib.Path, pictures: pathlib.P
     assert not (pale := browser.ask(PALE)), f"hard to read: {pale}"
     browser.press("Escape", 27)
 
+    check_events(browser, link)
+
+
+def pools(nodes: int) -> dict[str, Any]:
+    zones = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
+    small = {"name": "general", "count": nodes - nodes // 4, "cpu": 8, "memory": "32Gi", "zones": zones}
+    return {"pools": [small, {"name": "large", "count": nodes // 4, "cpu": 32, "memory": "128Gi", "zones": zones}]}
+
+
+def deployment(name: str, replicas: int, cpu: str, pool: str) -> dict[str, Any]:
+    container = {"name": "c", "image": "registry.example/c", "resources": {"requests": {"cpu": cpu, "memory": "3Gi"}}}
+    spec = {"containers": [container], "nodeSelector": {"simulation.binnacle.dev/pool": pool}}
+    template = {"metadata": {"labels": {"app": name}}, "spec": spec}
+    wanted = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": wanted}
+
+
+def check_at_size(browser: Browser, link: str, folder: pathlib.Path, picture: Callable[[str], None], size: int) -> None:
+    def text(id_: str) -> str:
+        return str(browser.ask(f"document.getElementById('{id_}')?.textContent"))
+
+    def cards() -> list[str]:
+        return list(browser.ask("[...document.querySelectorAll('#nodes .name')].map(name => name.textContent)"))
+
+    def enter(id_: str, value: str) -> None:
+        field = f"document.getElementById('{id_}')"
+        browser.ask(
+            f"{field}.value = {json.dumps(value)}; {field}.dispatchEvent(new Event('input', {{bubbles: true}}))"
+        )
+
+    browser.screen(1280, 900, "light")
+    browser.call("Page.navigate", url=link)
+    browser.events.clear()
+    workloads = [
+        ("search", size // 5, "5", "general"),
+        ("shop", size // 2, "2500m", "general"),
+        ("cart", size // 2, "1", "general"),
+        ("index", size // 6, "17", "large"),
+        ("cache", size // 5, "9", "large"),
+        ("training", 2, "48", "large"),
+    ]
+    for workload in workloads:
+        kubectl(folder, "create", "-f", "-", standard_input=json.dumps(deployment(*workload)))
+    counts = f"{size:,} nodes, {sum(replicas for _, replicas, _, _ in workloads):,} pods"
+    until("the page counts all nodes and pods", lambda: text("counts") == counts)
+    until("only the large pods wait", lambda: browser.ask("document.querySelectorAll('#pending button').length") == 2)
+    kubectl(folder, "cordon", "general-17")
+    enter("filter", "trouble")
+    until("the filter finds the cordoned node", lambda: cards() == ["general-17"])
+    enter("filter", "all")
+    until("it comes first", lambda: len(cards()) == 6 and cards()[0] == "general-17")
+    until("there are three plots", lambda: browser.ask("document.querySelectorAll('#plots polyline').length") == 3)
+    picture("size")
+    height, elements = browser.ask("[document.documentElement.scrollHeight, document.querySelectorAll('*').length]")
+    assert height < 1600 and elements < 1500, (height, elements)
+    print(f"{counts}: {height} pixels tall, drawn in {browser.ask('render(), Math.round(drawnInMs)')} ms")
+
+    pod = json.loads(kubectl(folder, "get", "pods", "-l", "app=cache", "-o", "json"))["items"][0]
+    enter("search", pod["metadata"]["name"].upper())
+    until("the search finds the node of a pod", lambda: cards() == [pod["spec"]["nodeName"]])
+    enter("search", "app=cache topology.kubernetes.io/zone=nowhere")
+    until("all words must match", lambda: text("nodes") == "no node matches")
+    corner = browser.ask(
+        "(({x, y}) => ({x: x + 2, y: y + 2}))(document.querySelector('#map canvas').getBoundingClientRect())"
+    )
+    for kind in ["mousePressed", "mouseReleased"]:
+        browser.call("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **corner)
+    until("a click on the map shows that node", lambda: cards() == ["general-1"])
+    enter("search", "")
+    enter("grouping", "pool")
+    titles = "[...document.querySelectorAll('#map h3')].map(title => title.firstChild.data)"
+    until("the map shows the pools", lambda: browser.ask(titles) == ["general", "large"])
+    browser.ask("document.querySelector('#pending button').click()")
+    until("alike nodes share a line", lambda: "more" + "the pod wants 48 cpu, the whole node has 32" in text("steps"))
+    browser.screen(1280, 900, "dark")
+    time.sleep(0.3)
+    picture("size-pod")
+    check_events(browser, link)
+
+
+def check_events(browser: Browser, link: str) -> None:
     for event in browser.events:
         method, parameters = event.get("method"), event.get("params", {})
         assert method != "Runtime.exceptionThrown", parameters
@@ -261,13 +340,23 @@ def main() -> None:
         pictures.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
-        with control_plane(binary, folder / "data") as link:
-            browser = Browser(folder / "profile")
-            try:
-                check(browser, link, folder / "data", pictures)
-            finally:
-                browser.close()
-    print("the status page shows what the API says; 1 passed, 0 failed")
+        browser, size = Browser(folder / "profile"), int(os.environ.get("STATUS_PAGE_NODES", "120"))
+
+        def picture(name: str) -> None:
+            if pictures:
+                data = browser.call("Page.captureScreenshot", format="png")["data"]
+                (pictures / f"{name}.png").write_bytes(base64.b64decode(data))
+
+        try:
+            with control_plane(binary, folder / "data", "--nodes=3") as link:
+                check(browser, link, folder / "data", picture)
+                browser.call("Page.navigate", url="about:blank")
+            (folder / "pools.json").write_text(json.dumps(pools(size)))
+            with control_plane(binary, folder / "large", f"--pools={folder / 'pools.json'}") as link:
+                check_at_size(browser, link, folder / "large", picture, size)
+        finally:
+            browser.close()
+    print("the status page shows what the API says; 2 passed, 0 failed")
 
 
 if __name__ == "__main__":

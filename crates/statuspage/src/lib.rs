@@ -3,8 +3,9 @@
 //! The page asks the API server through this server, which forwards reads only. Invariants: every request for data
 //! carries a token. The page's own token stands for the credentials in [`Config::api`]; any other one goes to the API
 //! server unchanged, so that each viewer has the rights of their own user. Secrets are never forwarded for the page's
-//! own token. Not here: what is drawn (page.html), which requests are reads (reads.rs).
+//! own token. Not here: what is drawn (page.html, page/), which requests are reads (reads.rs).
 
+mod explain;
 mod members;
 mod reads;
 
@@ -32,7 +33,13 @@ use tower::ServiceExt as _;
 pub use members::{MEMBERS_PATH, Members};
 
 const JSON: &str = "application/json";
-const PAGE: &str = include_str!("page.html");
+const PAGE: &str = concat!(
+    include_str!("page.html"),
+    "<script>",
+    include_str!("page/nodes.js"),
+    include_str!("page/plots.js"),
+    "</script>\n"
+);
 const CONNECTIONS_MAX: usize = 256;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest request is an access review.
@@ -60,6 +67,7 @@ struct Server {
     viewers: Transport,
     token: [u8; 32],
     members: Option<Members>,
+    explainer: explain::Explainer,
 }
 
 /// Serves until `shutdown`.
@@ -87,7 +95,8 @@ async fn serve_unboxed(
     };
     let server = Arc::new(Server {
         own: Transport::connect(config.api)?,
-        viewers: Transport::connect(without_credentials)?,
+        viewers: Transport::connect(without_credentials.clone())?,
+        explainer: explain::Explainer::new(without_credentials),
         token: Sha256::digest(config.token.as_bytes()).into(),
         members: (!config.store.is_empty()).then(|| Members::new(config.store)),
     });
@@ -146,6 +155,13 @@ impl Server {
                 false => {
                     refusal(StatusCode::FORBIDDEN, "this user may not read /metrics, which shows the members")
                 }
+            };
+        }
+        if let Some(pod) = path.strip_prefix("/explain/").filter(|_| request.method() == Method::GET) {
+            let own = is_own.then(|| self.own.clone());
+            return match self.explainer.explain(own, &authorization, pod).await {
+                Ok(answer) => json_answer(StatusCode::OK, &answer),
+                Err(error) => refusal(error.code(), &error.to_string()),
             };
         }
         if let Err(why) = reads::check(request.method(), path, is_own) {

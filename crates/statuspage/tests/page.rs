@@ -90,7 +90,7 @@ async fn without_a_token_there_is_only_the_page() {
     let page = Page::start().await;
     let (status, html) = page.ask(Method::GET, "/", None).await;
     assert!(status == 200 && html.starts_with("<!doctype html>"));
-    for path in ["/api/v1/pods", "/members", "/version"] {
+    for path in ["/api/v1/pods", "/members", "/version", "/explain/a/b"] {
         assert_eq!(page.ask(Method::GET, path, None).await.0, 401, "{path}");
     }
 }

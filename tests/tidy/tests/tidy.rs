@@ -191,7 +191,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("ctl", &["wire", "bolt", "dns", "duration", "supervise"]),
-    ("statuspage", &["wire", "kubeclient", "supervise"]),
+    ("statuspage", &["wire", "kubeclient", "scheduler", "supervise"]),
     ("binnacle", &["*"]),
 ];
 
