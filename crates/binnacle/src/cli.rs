@@ -4,6 +4,8 @@
 //! `scheduler`, `controllers` and `ctl` take the flags of the programs that they replace. Their own crates parse
 //! them; they are listed here so that `--help` shows them.
 
+mod clusters;
+mod explain;
 pub(crate) mod past;
 pub(crate) mod rehearsal;
 
@@ -17,6 +19,8 @@ use apimachinery::version::{Release, ReleaseError};
 use clap::{Args, Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::clusters::{Background, Down, Format, Kubeconfig, KubeconfigAction, Lifetime};
+pub(crate) use self::explain::Explain;
 use crate::pki::rotation::Key;
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
@@ -24,6 +28,7 @@ const HELP: &str = "\
 {about-with-newline}
 Start here:
   binnacle up --nodes 3       A whole control plane on this machine; it prints what to type next
+  binnacle up -- COMMAND      A fresh one for as long as the command runs
   binnacle local-cluster      Three members that survive the loss of one
   binnacle up --advertise IP  The first of several machines; it prints the command for the others
   binnacle top                What runs in them, live
@@ -48,9 +53,15 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a whole control plane in one process: store, API server, scheduler and controllers
-    Up(Up),
+    Up(Box<Up>),
     /// Run a three-member cluster as local processes, each with store, API server, scheduler and controllers
     LocalCluster(LocalCluster),
+    /// Stop a cluster that `up` or `local-cluster` runs; a temporary one is deleted
+    Down(Down),
+    /// Show the clusters that you run on this machine
+    List(Format),
+    /// Keep the contexts of those clusters in your own kubeconfig
+    Kubeconfig(Kubeconfig),
     /// List and remove the machines of a control plane, and make tokens with which more of them join
     Member(Member),
     /// Print a script that prepares a machine's kubelet for joining the cluster: `binnacle node-config | ssh NODE sh`
@@ -66,7 +77,7 @@ pub(crate) enum Command {
     Undelete(past::Undelete),
     /// Replace the CA or the key of service accounts on all members, while the cluster runs
     Rotate(Rotate),
-    /// Show why a pod was placed on its node, or why it is pending
+    /// Show why a pod is where it is, and what a workload, a drain or the loss of a zone would do; writes nothing
     Explain(Explain),
     /// Send the calls of webhooks and APIServices to a program on this machine, or skip them
     Route(rehearsal::Routing),
@@ -93,6 +104,8 @@ pub(crate) enum Command {
     /// Look into snapshots and restore them; takes the flags of `etcdutl snapshot` (also as `etcdutl`)
     #[command(disable_help_flag = true)]
     Utl(Forwarded),
+    /// Print the version of this program, and those of the APIs that it serves
+    Version(Format),
     /// Print a completion script for a shell: `source <(binnacle completion bash)`
     Completion(Completion),
     /// Write the manual pages into a folder: `binnacle manual ~/.local/share/man/man1`
@@ -138,10 +151,10 @@ pub(crate) struct Up {
     /// Where the API server listens (HTTPS): ADDRESS:PORT, or a port; 0 is a free one [default: 127.0.0.1:6443]
     #[arg(long, value_parser = address)]
     pub(crate) api: Option<SocketAddr>,
-    /// Where the store listens for etcd clients [default: 127.0.0.1:2379]
+    /// Where the store listens for etcd clients; 0 is a free port [default: 127.0.0.1:2379]
     #[arg(long, value_parser = address)]
     pub(crate) store: Option<SocketAddr>,
-    /// Where the store listens for peers [default: 127.0.0.1:2380]
+    /// Where the store listens for peers; 0 is a free port [default: 127.0.0.1:2380]
     #[arg(long, value_parser = address)]
     pub(crate) peer: Option<SocketAddr>,
     /// The IP address at which other machines reach this one. All ports then listen beyond loopback, with TLS.
@@ -168,6 +181,8 @@ pub(crate) struct Up {
     /// Where the status page listens: ADDRESS:PORT, a port of localhost, or `off` [default: a free port from 8500]
     #[arg(long, value_name = "ADDRESS", value_parser = page_address)]
     pub(crate) status_page: Option<PageAddress>,
+    #[command(flatten)]
+    pub(crate) lifetime: Lifetime,
     #[command(flatten)]
     pub(crate) rehearse: rehearsal::Rehearse,
 }
@@ -201,13 +216,13 @@ pub(crate) struct LocalCluster {
     #[arg(long, value_name = "RELEASE", env = "BINNACLE_EMULATED_VERSION", value_parser = emulated_version)]
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) emulated_version: Release,
-    /// API ports, one per member [default: 6443,6444,6445,...]
+    /// API ports, one per member; 0 is a free one [default: 6443,6444,6445,...]
     #[arg(long, value_delimiter = ',')]
     pub(crate) api_ports: Vec<u16>,
-    /// Store client ports, one per member [default: 2379,22379,32379,...]
+    /// Store client ports, one per member; 0 is a free one [default: 2379,22379,32379,...]
     #[arg(long, value_delimiter = ',')]
     pub(crate) store_ports: Vec<u16>,
-    /// Store peer ports, one per member [default: 2380,22380,32380,...]
+    /// Store peer ports, one per member; 0 is a free one [default: 2380,22380,32380,...]
     #[arg(long, value_delimiter = ',')]
     pub(crate) peer_ports: Vec<u16>,
     #[command(flatten)]
@@ -218,6 +233,8 @@ pub(crate) struct LocalCluster {
     /// Where the status page listens: ADDRESS:PORT, a port of localhost, or `off` [default: a free port from 8500]
     #[arg(long, value_name = "ADDRESS", value_parser = page_address)]
     pub(crate) status_page: Option<PageAddress>,
+    #[command(flatten)]
+    pub(crate) background: Background,
 }
 
 #[derive(Debug, Args)]
@@ -248,29 +265,6 @@ pub(crate) struct Top {
     /// Client URLs of the store's members [default: the API server is asked]
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     pub(crate) endpoints: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-#[command(arg_required_else_help = true)]
-pub(crate) struct Explain {
-    /// The pod: `pod NAME`, or `pod/NAME` as kubectl prints it
-    #[arg(value_name = "POD", num_args = 1..=2, required_unless_present = "file")]
-    pub(crate) pod: Vec<String>,
-    /// Explain a pod that does not exist: where it would be placed. Nothing is written; `-` reads standard input
-    #[arg(short = 'f', long = "filename", value_name = "FILE", conflicts_with = "pod")]
-    pub(crate) file: Option<PathBuf>,
-    /// Namespace of the pod [default: that of the context, else `default`]
-    #[arg(short, long)]
-    pub(crate) namespace: Option<String>,
-    /// Kubeconfig file [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]
-    #[arg(long)]
-    pub(crate) kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig [default: its current context]
-    #[arg(long)]
-    pub(crate) context: Option<String>,
-    /// Print the decision as JSON
-    #[arg(long)]
-    pub(crate) json: bool,
 }
 
 /// The cluster that a command talks to.

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{ExitCode, Termination};
 
 use clap::{CommandFactory as _, Parser as _};
 use ctl::Program;
@@ -13,7 +13,7 @@ use tracing::Level;
 
 use crate::cli::{Cli, Command, Member};
 use crate::logging::{self, Format};
-use crate::{envtest, route};
+use crate::{clusters, detach, envtest, route, user_kubeconfig};
 use crate::{explain, local_cluster, machines, manual, member, restore, shell, status_page, top, up};
 
 /// Names of replaced programs under which the binary can be started, and the subcommand for each.
@@ -39,7 +39,13 @@ pub fn main() -> ExitCode {
     raise_file_limit();
     let cli = Cli::parse_from(arguments(std::env::args_os().collect()));
     match cli.command {
-        Command::Up(options) => serve(up::run(options)),
+        Command::Up(options) if detach::is_wanted(&options.lifetime.background) => block_on(detach::run()),
+        Command::LocalCluster(options) if detach::is_wanted(&options.background) => block_on(detach::run()),
+        Command::Down(options) => block_on(clusters::down(options)),
+        Command::List(format) => exit_code(clusters::list(&format)),
+        Command::Kubeconfig(options) => exit_code(user_kubeconfig::run(options)),
+        Command::Version(format) => exit_code(clusters::version(&format)),
+        Command::Up(options) => serve(up::run(*options)),
         Command::LocalCluster(options) => block_on(local_cluster::run(options)),
         Command::Explain(options) => block_on(explain::run(options)),
         Command::Route(options) => block_on(route::run(options)),
@@ -75,7 +81,7 @@ pub fn main() -> ExitCode {
                 logging::install_for_apiserver,
                 clients,
             ),
-            Err(error) => exit_code(Err(error)),
+            Err(error) => exit_code(Err::<(), _>(error)),
         },
         Command::Scheduler(forwarded) => {
             logging::install(Format::Json, Level::INFO);
@@ -100,18 +106,18 @@ fn arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Runs a command on a single-threaded runtime and prints its error.
-fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+fn block_on(command: impl Future<Output = anyhow::Result<impl Termination>>) -> ExitCode {
     run_on(&mut tokio::runtime::Builder::new_current_thread(), command)
 }
 
 /// Like `block_on`, for a member.
-fn serve(command: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+fn serve(command: impl Future<Output = anyhow::Result<impl Termination>>) -> ExitCode {
     run_on(&mut member::runtime(), command)
 }
 
 fn run_on(
     builder: &mut tokio::runtime::Builder,
-    command: impl Future<Output = anyhow::Result<()>>,
+    command: impl Future<Output = anyhow::Result<impl Termination>>,
 ) -> ExitCode {
     let runtime = builder.enable_all().build();
     exit_code(runtime.map_err(Into::into).and_then(|runtime| {
@@ -122,9 +128,9 @@ fn run_on(
 }
 
 #[expect(clippy::print_stderr, reason = "the command's answer")]
-fn exit_code(result: anyhow::Result<()>) -> ExitCode {
+fn exit_code(result: anyhow::Result<impl Termination>) -> ExitCode {
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(outcome) => outcome.report(),
         Err(error) => {
             eprintln!("binnacle: {}", shell::printable_lines(&format!("{error:#}")));
             ExitCode::FAILURE

@@ -58,7 +58,7 @@ impl ControlPlaneBuilder {
         Self { emulated_version: Some(release.into()), ..self }
     }
 
-    /// Returns when the API server is ready.
+    /// Returns when pods can be created, and the simulated nodes take them.
     pub async fn start(self) -> Result<ControlPlane, Error> {
         let controllers = self.controllers.as_deref().map(str::parse::<controllers::Selection>).transpose();
         let controllers = controllers.map_err(|error| Error::Start(error.to_string()))?;

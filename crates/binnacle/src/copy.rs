@@ -17,7 +17,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apimachinery::{Value, meta};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use kubeclient::KubeConfig;
 use storage::etcd::{ExtraOp, Storage};
@@ -67,6 +68,23 @@ pub(crate) async fn read(paths: &[PathBuf], context: Option<&str>, keeps_secrets
     tokio::task::spawn_blocking(move || assembly.finish(keeps_secrets)).await?
 }
 
+/// The objects in a file, in the files below a folder, or for `-` in standard input, as they are written.
+pub(crate) fn manifests(given: &Path) -> Result<Vec<Value>> {
+    let mut objects = Vec::new();
+    for path in files(given).with_context(|| format!("cannot read {}", given.display()))? {
+        let ((name, mut input), mut bytes) = (open(&path)?, Vec::new());
+        input.read_to_end(&mut bytes).with_context(|| format!("cannot read {name}"))?;
+        let read = dump::read_as(bytes, &|value| Ok(Some(value)));
+        let read = read.map_err(|dump::DumpError { line, why }| anyhow!("{name}:{line}: {why}"))?;
+        ensure!(
+            read.iter().all(|object| !meta::of(object).kind().is_empty()),
+            "{name}: an object has no `kind`"
+        );
+        objects.extend(read);
+    }
+    Ok(objects)
+}
+
 /// The path itself, or the YAML and JSON files below a folder.
 fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
@@ -87,15 +105,18 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Also returns its name for errors.
+fn open(path: &Path) -> Result<(String, Box<dyn std::io::Read>)> {
+    if path == Path::new("-") {
+        return Ok(("standard input".to_owned(), Box::new(std::io::stdin())));
+    }
+    let file = std::fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok((path.display().to_string(), Box::new(file)))
+}
+
 fn read_file(path: &Path, keeps_secrets: bool) -> Result<Source> {
-    let is_input = path == Path::new("-");
-    let name = if is_input { "standard input".to_owned() } else { path.display().to_string() };
+    let (name, mut input) = open(path)?;
     let unreadable = || format!("cannot read {name}");
-    let mut input: Box<dyn std::io::Read> = if is_input {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path).with_context(unreadable)?)
-    };
     let mut bytes = Vec::new();
     input.by_ref().take(snapshot::HEAD_BYTES).read_to_end(&mut bytes).with_context(unreadable)?;
     if snapshot::is_head(&bytes) {

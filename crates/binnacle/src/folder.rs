@@ -8,7 +8,7 @@
 //! joined.json     of `up --join`: the name of this member, and the members of the cluster when it joined
 //! admin.kubeconfig, pki/, audit.log
 //! data/           of `up`: the store's data directory
-//! m1/ m2/ ...     of `local-cluster`: a member's log and data/
+//! m1/ m2/ ...     of `local-cluster`: a member's log, the id of its last process in `pid`, and data/
 //! member/         instead of data/: the folder itself is a store's data directory, as `store restore` makes it
 //! ```
 //!
@@ -49,6 +49,9 @@ pub(crate) struct Settings {
     pub(crate) members: u8,
     /// Peer ports of the members. They cannot change after the first start.
     pub(crate) peer_ports: Vec<u16>,
+    /// Of a cluster of `local-cluster`, as given by `--name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<String>,
     /// As `--service-cluster-ip-range`; empty in a new folder, and in one of an earlier release.
     service_ranges: String,
 }
@@ -292,6 +295,7 @@ mod tests {
             nodes: 3,
             members: 5,
             peer_ports: vec![1, 2],
+            name: Some("shop".to_owned()),
             service_ranges: "fd00::/108".to_owned(),
         };
         folder.remember(&new).unwrap();

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// The system chooses the port.
 pub(crate) const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// Another socket may take a free port between its choice and its use.
-const START_ATTEMPTS_MAX: usize = 3;
+pub(crate) const START_ATTEMPTS_MAX: usize = 3;
 
 /// Why a store or a control plane does not run.
 #[derive(Debug, thiserror::Error)]
@@ -111,7 +111,7 @@ impl Drop for Host {
     }
 }
 
-fn is_address_in_use(error: &anyhow::Error) -> bool {
+pub(crate) fn is_address_in_use(error: &anyhow::Error) -> bool {
     use store::StartError::{Listen, Replica};
     error.chain().any(|cause| match cause.downcast_ref() {
         Some(Listen(store::ListenError::InUse { .. }) | Replica(replica::StartError::PortInUse { .. })) => {

@@ -23,8 +23,10 @@ mod host;
 // The command line.
 mod backups;
 mod cli;
+mod clusters;
 #[doc(hidden)]
 pub mod command;
+mod detach;
 mod envtest;
 mod explain;
 mod history;
@@ -39,6 +41,7 @@ mod signals;
 mod status_page;
 mod top;
 mod up;
+mod user_kubeconfig;
 
 // Used by both.
 mod config_file;
@@ -50,6 +53,7 @@ mod past;
 mod pki;
 mod ports;
 mod rehearse;
+mod running;
 
 pub use control_plane::{ControlPlane, ControlPlaneBuilder};
 pub use embedded_store::{Store, StoreBuilder};

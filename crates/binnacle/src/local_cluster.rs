@@ -22,8 +22,7 @@ use crate::member::{self, READY_PREFIX};
 use crate::pki::Pki;
 use crate::ports::{self, PortRequest, Reserved};
 use crate::shell::{by_name, program, quoted_path, say};
-use crate::signals;
-use crate::status_page;
+use crate::{detach, running, signals, status_page};
 
 /// How long a member may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +40,7 @@ struct Plan {
 /// Runs until a signal arrives.
 pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let started = Instant::now();
+    detach::prepare(&options.background)?;
     let mut signals = signals::Stop::install()?;
     let mut settings = folder::settings(&options.dir)?;
     let known = Some(settings.members).filter(|members| *members > 0);
@@ -65,6 +65,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let service_ranges =
         settings.choose_service_ranges(options.service_cluster_ip_range.as_ref(), folder.path())?;
     settings.peer_ports = ports.0[2].addresses.iter().map(SocketAddr::port).collect();
+    settings.name = options.background.name.clone().or(settings.name);
     folder.remember(&settings)?;
     let plans = ports.plans(folder.path());
     let pki_dir = folder.path().join("pki");
@@ -74,7 +75,8 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let kubeconfig = folder.path().join("admin.kubeconfig");
     let servers: Vec<(&str, String)> =
         plans.iter().map(|plan| (plan.name.as_str(), format!("https://{}", plan.api))).collect();
-    member::write_kubeconfig(&kubeconfig, &servers, &pki, &admin)?;
+    let name = settings.name.unwrap_or_else(|| running::name_of(folder.path()));
+    member::write_kubeconfig(&kubeconfig, &name, &servers, &pki, &admin)?;
 
     let launcher = Launcher {
         program: std::env::current_exe().context("cannot find the running program")?,
@@ -100,7 +102,19 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let elapsed = started.elapsed();
     let stores = plans.iter().map(|plan| format!("http://{}", plan.store)).collect();
     let page = status_page::beside(options.status_page, &kubeconfig, stores, signals.token())?;
-    print_overview(&plans, &members, &kubeconfig, elapsed, page.as_deref());
+    let _listed = running::add(running::Entry {
+        name,
+        dir: folder.path().to_owned(),
+        kubeconfig: kubeconfig.clone(),
+        api: servers.first().map(|(_, url)| url.clone()).unwrap_or_default(),
+        status_page: page.clone(),
+        log: options.background.detached_log.clone(),
+        ..running::Entry::default()
+    });
+    match options.background.detach {
+        true => say(&detach::export(&kubeconfig)),
+        false => print_overview(&plans, &members, &kubeconfig, elapsed, page.as_deref()),
+    }
     backup.iter().for_each(|backup| say(&crate::past::describe(backup)));
 
     let mut ended = JoinSet::new();
@@ -238,6 +252,8 @@ impl Launcher {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("cannot start member {}", plan.name))?;
+        let process = format!("{}\n", child.id().unwrap_or_default());
+        folder::write_atomically(&plan.dir.join("pid"), process.as_bytes(), 0o644)?;
         let stdout = child.stdout.take().context("the member has no standard output")?;
         match tokio::time::timeout(READY_TIMEOUT, ready(stdout)).await {
             Ok(true) => Ok(child),
@@ -324,7 +340,7 @@ fn print_overview(
     let last = members.last().and_then(Child::id).unwrap_or_default();
     say("");
     say("Type in another terminal:");
-    say(&format!("  export KUBECONFIG={}", quoted_path(kubeconfig)));
+    say(&format!("  {}", detach::export(kubeconfig)));
     say("  kubectl get nodes        # by way of another member: --context m2");
     say(&format!("  {} ctl --endpoints {} endpoint status -w table", program(), stores.join(",")));
     if plans.len() > 1 {

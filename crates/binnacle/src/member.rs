@@ -9,6 +9,7 @@ mod certificates;
 mod live;
 mod membership;
 mod settings;
+mod usable;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -101,13 +102,15 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts all parts and returns when the API server is ready.
+    /// Starts all parts and returns when the cluster is usable.
     pub(crate) async fn start(
         plan: Arc<Plan>,
         pki: &Arc<Pki>,
         log_dir: &Path,
         stop: CancellationToken,
     ) -> Result<Running> {
+        // The others have served users meanwhile, who may have deleted what a new cluster waits for.
+        let rejoins = !plan.is_alone() && (plan.has_joined || plan.data_dir.exists());
         // Shutdown order: scheduler and controllers, then the API server that they write to, then the store.
         let shutdown = CancellationToken::new();
         let ended = stop.child_token();
@@ -181,13 +184,21 @@ impl Running {
         start_scheduler(&live, &api, &parts, &ended, &mut clients);
         start_controllers(&live, &api, &parts, &ended, &mut clients);
         clients.spawn(certificates::renew(live.plan.subscribe(), pki.clone(), parts));
-        info!(member = plan.name, api = %plan.api, "ready to serve requests");
         unless_started.disarm();
         let running = Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended };
-        if let Some(Err(error)) = set_up {
+        let usable = async {
+            set_up.transpose()?;
+            if rejoins {
+                return Ok(());
+            }
+            let waiting = running.ended.run_until_cancelled(usable::wait(&plan, &api, &admin));
+            waiting.await.context("stopped before it was ready")
+        };
+        if let Err(error) = usable.await {
             running.stop().await?;
             return Err(error);
         }
+        info!(member = plan.name, api = %plan.api, "ready to serve requests");
         Ok(running)
     }
 

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 /// A token that is cancelled by the first signal.
 pub(crate) struct Stop {
     token: CancellationToken,
+    ignored: CancellationToken,
     /// They run until the process ends.
     tasks: Tasks,
 }
@@ -22,13 +23,23 @@ impl Stop {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
         let cancelled = token.clone();
         let tasks = Tasks::new("program");
-        tasks.spawn_isolated("signals", async move {
+        let ignored = CancellationToken::new();
+        let is_ignored = ignored.clone().cancelled_owned();
+        let watching = async move {
             tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             cancelled.cancel();
             tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             std::process::exit(130);
+        };
+        tasks.spawn_isolated("signals", async {
+            tokio::select! { biased; () = is_ignored => {}, () = watching => {} }
         });
-        Ok(Stop { token, tasks })
+        Ok(Stop { token, ignored, tasks })
+    }
+
+    /// From now on the caller handles signals.
+    pub(crate) fn ignore_signals(&self) {
+        self.ignored.cancel();
     }
 
     /// Also stops when standard input closes, which happens when the parent process ends.

@@ -5,8 +5,10 @@
 
 mod changes;
 mod flags;
+mod temporary;
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,8 +27,7 @@ use crate::member::{self, Plan, Running};
 use crate::pki::Pki;
 use crate::rehearse::Rehearsal;
 use crate::shell::{by_name, program, quoted_path, reachable, say};
-use crate::signals;
-use crate::status_page;
+use crate::{detach, running, signals, status_page};
 
 /// How often `admin.kubeconfig` is compared with the members and the administrator's certificate.
 const KUBECONFIG_PERIOD: Duration = Duration::from_secs(5);
@@ -37,21 +38,51 @@ pub(crate) struct Started {
     pub(crate) kubeconfig: PathBuf,
     pub(crate) plan: Arc<Plan>,
     pub(crate) member: Running,
+    /// Of the cluster and its context.
+    name: String,
     pki: Arc<Pki>,
     flags: Flags,
     is_newly_advertised: bool,
 }
 
-/// Runs until a signal arrives or a part fails.
-pub(crate) async fn run(options: Up) -> Result<()> {
+/// Runs until a signal arrives, a part fails, or the command after `--` has ended.
+pub(crate) async fn run(mut options: Up) -> Result<ExitCode> {
     let began = Instant::now();
     logging::install(Format::Text, Level::WARN);
+    detach::prepare(&options.lifetime.background)?;
     let mut stop = signals::Stop::install()?;
-    let started = start(&options, true, stop.token()).await?;
+    let (temporary, started) = temporary::start(&mut options, stop.token()).await?;
     let elapsed_ms = began.elapsed().as_millis();
     let page = status_page::beside(started.flags.status_page, &started.kubeconfig, Vec::new(), stop.token())?;
+    let _listed = running::add(running::Entry {
+        name: started.name.clone(),
+        dir: started.folder.path().to_owned(),
+        kubeconfig: started.kubeconfig.clone(),
+        api: started.plan.api_url(),
+        status_page: page.clone(),
+        temporary: temporary.is_some(),
+        log: options.lifetime.background.detached_log.clone(),
+        ..running::Entry::default()
+    });
+    if !options.lifetime.command.is_empty() {
+        let status = tokio::select! {
+            status = temporary::run_command(&options.lifetime.command, &started, &stop) => status,
+            () = changes::serve(&started) => Ok(ExitCode::FAILURE),
+        };
+        return temporary::stop(started.member).await.and(status);
+    }
     let growth = growth(&started).await?;
-    print_next_steps(&started, elapsed_ms, &growth, page.as_deref());
+    if options.lifetime.background.detach {
+        growth.iter().chain(&started.plan.rehearsal.notes).for_each(|line| say(line));
+        say(&detach::export(&started.kubeconfig));
+    } else {
+        print_next_steps(&started, elapsed_ms, &growth, page.as_deref());
+        say(if temporary.is_some() {
+            "Ctrl-C stops it and deletes the data"
+        } else {
+            "Ctrl-C stops it and keeps the data"
+        });
+    }
     tokio::select! {
         biased; // a signal also cancels `member.ended`
         () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
@@ -59,10 +90,15 @@ pub(crate) async fn run(options: Up) -> Result<()> {
         () = keep_kubeconfig(&started) => {}
         () = changes::serve(&started) => {}
     }
-    started.member.stop().await?;
-    let folder = started.folder.path().display();
-    say(&format!("stopped. The data is in {folder}. Go on with it: {}", again(&options.dir)));
-    Ok(())
+    if temporary.is_some() {
+        temporary::stop(started.member).await?;
+        say("stopped");
+    } else {
+        started.member.stop().await?;
+        let folder = started.folder.path().display();
+        say(&format!("stopped. The data is in {folder}. Go on with it: {}", again(&options.dir)));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToken) -> Result<Started> {
@@ -136,16 +172,17 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         rehearsal: rehearsal.into(),
     });
     let kubeconfig = folder.path().join("admin.kubeconfig");
+    let name = flags.name.clone().unwrap_or_else(|| running::name_of(folder.path()));
     // With other members, the file that is there stays usable while this one waits for them.
     if plan.advertised.is_none() || !kubeconfig.exists() {
-        write_kubeconfig(&kubeconfig, &plan, &pki, &[])?;
+        write_kubeconfig(&kubeconfig, &name, &plan, &pki, &[])?;
     }
     drop(reserved); // releases the ports, on which the parts listen next
     let member = Running::start(plan.clone(), &pki, folder.path(), stop).await?;
     // Only now, so that a wrong flag is not remembered.
     flags.write(&folder)?;
     let is_newly_advertised = flags.advertise != earlier.advertise;
-    let started = Started { folder, kubeconfig, plan, member, pki, flags, is_newly_advertised };
+    let started = Started { folder, kubeconfig, plan, member, name, pki, flags, is_newly_advertised };
     if started.plan.advertised.is_some() {
         started.pki.sync()?;
         started.folder.sync()?;
@@ -154,16 +191,22 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     Ok(started)
 }
 
-fn write_kubeconfig(path: &Path, plan: &Plan, pki: &Pki, others: &[(String, String)]) -> Result<()> {
+fn write_kubeconfig(
+    path: &Path,
+    name: &str,
+    plan: &Plan,
+    pki: &Pki,
+    others: &[(String, String)],
+) -> Result<()> {
     let others = others.iter().filter(|(name, _)| *name != plan.name);
     let mut servers = vec![("binnacle", plan.api_url())];
     servers.extend(others.map(|(name, url)| (name.as_str(), url.clone())));
-    member::write_kubeconfig(path, &servers, pki, &member::issue_admin(pki)?)
+    member::write_kubeconfig(path, name, &servers, pki, &member::issue_admin(pki)?)
 }
 
 async fn update_kubeconfig(started: &Started) -> Result<()> {
     let servers = started.member.roster.api_servers().await?;
-    write_kubeconfig(&started.kubeconfig, &started.member.live.plan(), &started.pki, &servers)
+    write_kubeconfig(&started.kubeconfig, &started.name, &started.member.live.plan(), &started.pki, &servers)
 }
 
 /// Never ends. Users may change the file, so it is written only when the members or the certificate have changed.
@@ -222,7 +265,7 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
     growth.iter().chain(&plan.rehearsal.notes).for_each(|line| say(line));
     plan.backup.iter().for_each(|backup| say(&crate::past::describe(backup)));
     say("Type in another terminal:");
-    say(&format!("  export KUBECONFIG={}", quoted_path(&started.kubeconfig)));
+    say(&format!("  {}", detach::export(&started.kubeconfig)));
     say("  kubectl get nodes,pods -A");
     if plan.advertised.is_some() {
         say(&format!("  {program} member list"));
@@ -236,7 +279,7 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
             }
             _ => "  kubectl rollout status deployment web",
         });
-        say(&format!("  {program} explain pod POD"));
+        say(&format!("  {program} explain deployment web"));
         say(&format!(
             "  {program} ctl --endpoints {} get /registry --prefix --keys-only",
             by_name(plan.store)
@@ -245,7 +288,6 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
     if let Some(page) = page {
         say(&format!("In a browser: {page}"));
     }
-    say("Ctrl-C stops it and keeps the data");
 }
 
 /// The command that starts it again with the same data.

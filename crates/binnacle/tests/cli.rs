@@ -2,6 +2,10 @@
 
 #[path = "cli/backup.rs"]
 mod backup;
+#[path = "cli/clusters.rs"]
+mod clusters;
+#[path = "cli/explain.rs"]
+mod explain;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};

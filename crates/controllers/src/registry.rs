@@ -206,12 +206,13 @@ impl Selection {
         Ok(selection)
     }
 
+    /// Whether the controller with this name runs, such as `job-controller`.
+    pub fn runs(&self, name: &str) -> bool {
+        !self.off.contains(&name) && (self.all && !OFF_BY_DEFAULT.contains(&name) || self.on.contains(&name))
+    }
+
     pub(crate) fn controllers(&self, settings: &Settings) -> Vec<Box<dyn Controller>> {
-        let runs = |name| {
-            !self.off.contains(&name)
-                && (self.all && !OFF_BY_DEFAULT.contains(&name) || self.on.contains(&name))
-        };
-        all(settings).into_iter().filter(|controller| runs(controller.name())).collect()
+        all(settings).into_iter().filter(|controller| self.runs(controller.name())).collect()
     }
 }
 

@@ -10,7 +10,7 @@ use apimachinery::{Value, json, meta};
 use serde::de::IgnoredAny;
 use yaml::DecodeError;
 
-use super::object::Object;
+use super::object::{Object, ObjectError};
 use super::progress::Progress;
 
 const BOM: char = '\u{feff}';
@@ -33,8 +33,15 @@ struct Piece {
 type Type = (String, String);
 
 pub(super) fn read(bytes: Vec<u8>, keeps_secrets: bool) -> Result<Vec<Object>, DumpError> {
+    read_as(bytes, &|value| Object::new(value, keeps_secrets))
+}
+
+/// Makes what is kept of an object, if anything.
+type Convert<'a, T> = &'a (dyn Fn(Value) -> Result<Option<T>, ObjectError> + Sync);
+
+pub(super) fn read_as<T: Send>(bytes: Vec<u8>, convert: Convert<'_, T>) -> Result<Vec<T>, DumpError> {
     let text = decode(bytes)?;
-    let dump = Dump { text: &text, keeps_secrets };
+    let dump = Dump { text: &text, convert };
     match dump.parse(&dump.pieces(true)?) {
         // An alias may refer to another item.
         Err(error) if error.why.contains("anchor") => dump.parse(&dump.pieces(false)?),
@@ -80,12 +87,12 @@ fn is_blank(line: &str) -> bool {
     line.trim_start().chars().next().is_none_or(|first| first == '#')
 }
 
-struct Dump<'a> {
+struct Dump<'a, T> {
     text: &'a str,
-    keeps_secrets: bool,
+    convert: Convert<'a, T>,
 }
 
-impl Dump<'_> {
+impl<T: Send> Dump<'_, T> {
     /// `line` counts from 1 at the offset `at`.
     fn error(&self, at: usize, line: usize, why: impl ToString) -> DumpError {
         DumpError { line: self.text[..at].matches('\n').count() + line, why: why.to_string() }
@@ -249,7 +256,7 @@ impl Dump<'_> {
     }
 
     /// The error is that of the first broken piece.
-    fn parse(&self, pieces: &[Piece]) -> Result<Vec<Object>, DumpError> {
+    fn parse(&self, pieces: &[Piece]) -> Result<Vec<T>, DumpError> {
         let (next, progress) = (AtomicUsize::new(0), Progress::new("reading objects", pieces.len()));
         let work = || {
             let mut parsed = Vec::new();
@@ -277,7 +284,7 @@ impl Dump<'_> {
         Ok(all?.into_iter().flatten().collect())
     }
 
-    fn parse_piece(&self, Piece { place, is_json, of_list }: &Piece) -> Result<Vec<Object>, DumpError> {
+    fn parse_piece(&self, Piece { place, is_json, of_list }: &Piece) -> Result<Vec<T>, DumpError> {
         let text = &self.text[place.clone()];
         let value = if *is_json {
             json::decode(text.as_bytes()).map_err(|error| self.error(place.start, 1, error))?.0
@@ -299,12 +306,7 @@ impl Dump<'_> {
         Ok(objects)
     }
 
-    fn collect(
-        &self,
-        mut value: Value,
-        of_list: &Type,
-        objects: &mut Vec<Object>,
-    ) -> Result<(), super::object::ObjectError> {
+    fn collect(&self, mut value: Value, of_list: &Type, objects: &mut Vec<T>) -> Result<(), ObjectError> {
         match value {
             Value::Null => Ok(()),
             Value::Array(items) => {
@@ -317,7 +319,7 @@ impl Dump<'_> {
                     meta::of_mut(&mut value)
                         .set_type(&of_list.0, of_list.1.strip_suffix("List").unwrap_or_default());
                 }
-                objects.extend(Object::new(value, self.keeps_secrets)?);
+                objects.extend((self.convert)(value)?);
                 Ok(())
             }
         }

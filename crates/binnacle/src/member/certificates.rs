@@ -128,9 +128,11 @@ pub(crate) fn issue_admin(pki: &Pki) -> Result<KeyPairFiles> {
     })
 }
 
-/// Writes the administrator's kubeconfig with a context per server (name, URL); the first one is current.
+/// Writes the administrator's kubeconfig with a context per server (name, URL), and another one whose names are
+/// the cluster's own, so that it can be merged with others. The first server's is `cluster`, and is current.
 pub(crate) fn write_kubeconfig(
     path: &Path,
+    cluster: &str,
     servers: &[(&str, String)],
     pki: &Pki,
     admin: &KeyPairFiles,
@@ -140,8 +142,13 @@ pub(crate) fn write_kubeconfig(
     let authority = read(&pki.trusted()?)?;
     let mut kubeconfig = KubeConfig::default();
     for (name, url) in servers {
-        let cluster = Cluster::embedded(url, &authority);
-        kubeconfig.add_context_for(name, cluster, "admin", credentials.clone());
+        kubeconfig.add_context_for(name, Cluster::embedded(url, &authority), "admin", credentials.clone());
     }
+    for (position, (name, url)) in servers.iter().enumerate() {
+        let name = if position == 0 { cluster.to_owned() } else { format!("{cluster}-{name}") };
+        let user = format!("{cluster}-admin");
+        kubeconfig.add_context_for(&name, Cluster::embedded(url, &authority), &user, credentials.clone());
+    }
+    cluster.clone_into(&mut kubeconfig.current_context);
     write_atomically(path, kubeconfig.to_yaml().as_bytes(), 0o600)
 }

@@ -27,6 +27,7 @@ pub(super) struct Flags {
     /// Absolute.
     config: Option<PathBuf>,
     pub(super) status_page: Option<PageAddress>,
+    pub(super) name: Option<String>,
 }
 
 impl Flags {
@@ -56,6 +57,7 @@ impl Flags {
                 .or(self.emulated_version),
             config: options.config.as_ref().map(std::path::absolute).transpose()?.or(self.config),
             status_page: options.status_page.or(self.status_page),
+            name: options.lifetime.background.name.clone().or(self.name),
         })
     }
 

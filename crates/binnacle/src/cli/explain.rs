@@ -1,0 +1,51 @@
+//! The flags of `binnacle explain`.
+
+use std::path::PathBuf;
+
+use apimachinery::selector::LabelSelector;
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Questions:
+  binnacle explain pod web-1                     Why it is on its node, or pending
+  binnacle explain deployment web --replicas 50  Where the pods of a workload of any kind are, or would go
+  helm template shop ./chart | binnacle explain -f -
+  binnacle explain drain node-1 node-2           What `kubectl drain` would move, and what would stop it
+  binnacle explain drain -l pool=old
+  binnacle explain loss node-1                   What would happen if these nodes failed
+  binnacle explain zone eu-west-1a               The same for all nodes of a zone";
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true, after_help = EXAMPLES)]
+pub(crate) struct Explain {
+    /// `KIND NAME` or `KIND/NAME` of a pod or a workload; `drain NODE...`, `loss NODE...` or `zone ZONE...`
+    #[arg(value_name = "QUESTION", required_unless_present = "files")]
+    pub(crate) words: Vec<String>,
+    /// Explain the workloads as they would be after `kubectl apply -f` of this file or folder; `-` is standard input
+    #[arg(short = 'f', long = "filename", value_name = "FILE", conflicts_with = "words")]
+    pub(crate) files: Vec<PathBuf>,
+    /// The number of pods, in place of that in the workload
+    #[arg(long)]
+    pub(crate) replicas: Option<u32>,
+    /// The nodes of `drain` or `loss`, by their labels
+    #[arg(short = 'l', long, value_parser = LabelSelector::parse, conflicts_with_all = ["files", "replicas"])]
+    pub(crate) selector: Option<LabelSelector>,
+    /// For `loss` and `zone`: the Node objects are deleted, as a cloud does with those of machines that are gone
+    #[arg(long, conflicts_with_all = ["files", "replicas"])]
+    pub(crate) deleted: bool,
+    /// Namespace of the pod or workload [default: that of the context, else `default`]
+    #[arg(short, long)]
+    pub(crate) namespace: Option<String>,
+    /// Kubeconfig file [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]
+    #[arg(long)]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long)]
+    pub(crate) context: Option<String>,
+    /// Give each node, or each pod, a line of its own
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Print the whole answer as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
