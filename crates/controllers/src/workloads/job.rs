@@ -150,7 +150,10 @@ fn sync_finalizer(adoption: Action) -> Action {
     if meta::of(&object).controller().is_none() {
         meta::of_mut(&mut object).remove_finalizer(FINALIZER);
     } else if !is_tracked(Pod::of(&object)) {
-        object = Pod::of(&object).with_finalizer(FINALIZER);
+        // Upstream adopts by a strategic merge patch, which puts new items first.
+        let finalizers = std::iter::once(FINALIZER).chain(meta::of(&object).finalizers());
+        let finalizers: Vec<String> = finalizers.map(str::to_owned).collect();
+        meta::of_mut(&mut object).set_finalizers(&finalizers);
     }
     Action::Update { kind, part, object }
 }
