@@ -63,6 +63,8 @@ pub(super) struct Outcome {
 struct ActionResult {
     wait: Option<PendingWrite>,
     again: Option<Duration>,
+    /// The API server would refuse the other creations of the plan, too.
+    namespace_terminates: bool,
 }
 
 impl Executor {
@@ -102,6 +104,9 @@ impl Executor {
                         outcome.progress |= done.wait.is_some();
                         outcome.waits.extend(done.wait);
                         outcome.again = outcome.again.or(done.again);
+                        if done.namespace_terminates {
+                            actions.clear();
+                        }
                     }
                     Err(failure) => failed = Some(failure),
                 }
@@ -125,7 +130,8 @@ impl Executor {
             Action::Create { kind, object, report } => {
                 let result = self.create(kind, &object).await;
                 if result.as_ref().is_err_and(is_in_terminating_namespace) {
-                    return Ok(ActionResult::default()); // the owner is deleted with the namespace
+                    // No failure: the owner is deleted with the namespace.
+                    return Ok(ActionResult { namespace_terminates: true, ..ActionResult::default() });
                 }
                 // An object that exists already shows only that the cache is behind.
                 self.report(
@@ -133,7 +139,9 @@ impl Executor {
                     &result,
                 );
                 match result {
-                    Ok(created) => Ok(ActionResult { wait: version(kind, &created), again: None }),
+                    Ok(created) => {
+                        Ok(ActionResult { wait: version(kind, &created), ..ActionResult::default() })
+                    }
                     Err(error) => Err(failed(Verb::Create, &error)),
                 }
             }
@@ -165,7 +173,7 @@ impl Executor {
                 }
                 let (uid, version) = (meta.uid().to_owned(), meta.resource_version().to_owned());
                 let wait = PendingWrite::Deletion { kind, key: Key::of(&object), uid, version };
-                Ok(ActionResult { wait: Some(wait), again: None })
+                Ok(ActionResult { wait: Some(wait), ..ActionResult::default() })
             }
             Action::Confirm { kind, key, expected } => {
                 match kind.api_in(&self.access.client, &key.namespace).get_opt(&key.name).await {
@@ -179,7 +187,7 @@ impl Executor {
             }
             Action::Live(live) => match (live.run)(self.access.clone()).await {
                 Ok(After::Change) => Ok(ActionResult::default()),
-                Ok(After::Time(pause)) => Ok(ActionResult { wait: None, again: Some(pause) }),
+                Ok(After::Time(pause)) => Ok(ActionResult { again: Some(pause), ..ActionResult::default() }),
                 Err(error) => Err(failed(Verb::Live, &error)),
             },
         }
@@ -213,7 +221,7 @@ impl Executor {
             Ok(new) if meta::of(&new).resource_version() == meta::of(object).resource_version() => {
                 Ok(ActionResult::default())
             }
-            Ok(new) => Ok(ActionResult { wait: version(kind, &new), again: None }),
+            Ok(new) => Ok(ActionResult { wait: version(kind, &new), ..ActionResult::default() }),
             Err(error) => Err(failed(Verb::Update, &error)),
         }
     }
