@@ -78,7 +78,9 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
     };
     let member = Running::start(Arc::new(plan), &pki, &options.dir, stop.token()).await?;
     member.live.service.changes.refuse();
-    println!("{READY_PREFIX}{}", std::process::id());
+    if !stop.token().is_cancelled() {
+        println!("{READY_PREFIX}{}", std::process::id());
+    }
     tokio::select! {
         () = stop.wait() => {}
         () = member.ended.cancelled() => {}
@@ -102,7 +104,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts all parts and returns when the cluster is usable.
+    /// Starts all parts and returns when the cluster is usable, or when it serves and `stop` is cancelled.
     pub(crate) async fn start(
         plan: Arc<Plan>,
         pki: &Arc<Pki>,
@@ -188,17 +190,21 @@ impl Running {
         let running = Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended };
         let usable = async {
             set_up.transpose()?;
-            if rejoins {
-                return Ok(());
+            if !rejoins {
+                running.ended.run_until_cancelled(usable::wait(&plan, &api, &admin)).await;
             }
-            let waiting = running.ended.run_until_cancelled(usable::wait(&plan, &api, &admin));
-            waiting.await.context("stopped before it was ready")
+            ensure!(!running.ended.is_cancelled(), "a part ended before the cluster was ready");
+            Ok(())
         };
-        if let Err(error) = usable.await {
-            running.stop().await?;
-            return Err(error);
+        match usable.await {
+            Ok(()) => info!(member = plan.name, api = %plan.api, "ready to serve requests"),
+            // Clients have been served, and `/readyz` has passed: this is an ordinary stop.
+            Err(_) if stop.is_cancelled() => {}
+            Err(error) => {
+                running.stop().await?;
+                return Err(error);
+            }
         }
-        info!(member = plan.name, api = %plan.api, "ready to serve requests");
         Ok(running)
     }
 

@@ -52,6 +52,11 @@ pub(crate) async fn run(mut options: Up) -> Result<ExitCode> {
     detach::prepare(&options.lifetime.background)?;
     let mut stop = signals::Stop::install()?;
     let (temporary, started) = temporary::start(&mut options, stop.token()).await?;
+    if stop.token().is_cancelled() {
+        finish(started, temporary.is_some(), &options.dir).await?;
+        ensure!(options.lifetime.command.is_empty(), "stopped before the command was started");
+        return Ok(ExitCode::SUCCESS);
+    }
     let elapsed_ms = began.elapsed().as_millis();
     let page = status_page::beside(started.flags.status_page, &started.kubeconfig, Vec::new(), stop.token())?;
     let _listed = running::add(running::Entry {
@@ -90,15 +95,20 @@ pub(crate) async fn run(mut options: Up) -> Result<ExitCode> {
         () = keep_kubeconfig(&started) => {}
         () = changes::serve(&started) => {}
     }
-    if temporary.is_some() {
+    finish(started, temporary.is_some(), &options.dir).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn finish(started: Started, is_temporary: bool, dir: &Path) -> Result<()> {
+    if is_temporary {
         temporary::stop(started.member).await?;
         say("stopped");
     } else {
         started.member.stop().await?;
         let folder = started.folder.path().display();
-        say(&format!("stopped. The data is in {folder}. Go on with it: {}", again(&options.dir)));
+        say(&format!("stopped. The data is in {folder}. Go on with it: {}", again(dir)));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToken) -> Result<Started> {

@@ -49,7 +49,8 @@ fn a_store_that_was_killed_has_every_acknowledged_key() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
+// Other threads close its connections, for which the server waits when it stops.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_control_plane_has_its_objects() -> Result<()> {
     for release in releases()? {
         let dir = tempfile::tempdir()?;
