@@ -3,6 +3,7 @@
 //! The folder remembers the flags in `backup.json`, where the members of `local-cluster` read them, too.
 //! Not here: the commands (backups.rs, history.rs).
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -94,11 +95,23 @@ fn files(dir: &Path, pki: &Pki) -> Result<Files> {
     if let Some(settings) = folder::read_json::<Value>(dir, SETTINGS)? {
         files.insert(SETTINGS.to_owned(), settings.to_string());
     }
-    if let Some(mut flags) = folder::read_json::<Map<String, Value>>(dir, FLAGS)? {
-        flags.retain(|name, _| PORTABLE_FLAGS.contains(&name.as_str()));
-        files.insert(FLAGS.to_owned(), Value::Object(flags).to_string());
+    if let Some(flags) = folder::read_json(dir, FLAGS)? {
+        files.insert(FLAGS.to_owned(), portable(flags).to_string());
     }
     Ok(files)
+}
+
+/// The store keeps only its ports. Without `--advertise` it has no TLS, so it must listen on loopback.
+fn portable(mut flags: Map<String, Value>) -> Value {
+    flags.retain(|name, _| PORTABLE_FLAGS.contains(&name.as_str()));
+    for name in ["store", "peer"] {
+        let given = flags.get(name).and_then(Value::as_str).and_then(|text| text.parse::<SocketAddr>().ok());
+        if let Some(given) = given.filter(|given| !given.ip().is_loopback()) {
+            let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, given.port()));
+            flags.insert(name.to_owned(), loopback.to_string().into());
+        }
+    }
+    Value::Object(flags)
 }
 
 /// Writes what `files` has returned. Names in the backup choose no other paths.
@@ -146,5 +159,21 @@ impl KeyHistory for OwnHistory {
                 rest: answer.rest.map(|rest| rest.from),
             })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_restored_store_listens_on_loopback() {
+        let given = json!({"api": "0.0.0.0:1", "store": "192.168.7.1:2", "peer": "[::]:3", "advertise": "192.168.7.1"});
+        assert_eq!(
+            portable(serde_json::from_value(given).unwrap()),
+            json!({"api": "0.0.0.0:1", "store": "127.0.0.1:2", "peer": "127.0.0.1:3"})
+        );
     }
 }

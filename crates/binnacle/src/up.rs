@@ -161,6 +161,14 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
             folder.path().display()
         );
     }
+    for address in [store, peer] {
+        if flags.advertise.is_none() && !address.ip().is_loopback() {
+            warn!(
+                "the store listens on {address} without TLS, so whoever reaches it there owns the cluster; \
+                 with --advertise it requires a certificate"
+            );
+        }
+    }
     let pki = Arc::new(Pki::open_or_create(&pki_dir)?);
     let plan = Arc::new(Plan {
         name: joined.as_ref().map_or("m1", |joined| &joined.name).to_owned(),
