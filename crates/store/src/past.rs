@@ -59,10 +59,13 @@ pub fn read(
     })
 }
 
-/// `None` without `--backup-to`.
+/// `None` without `--backup-to`, and with `off`.
 pub(crate) fn backup_settings(flags: &Flags) -> Result<Option<Settings>, ConfigError> {
     let wrong = |name, error: &dyn std::fmt::Display| invalid(name, flags.value(name), error);
-    if flags.value("backup-to").is_empty() {
+    if flags.value("backup-to").is_empty() && !flags.value("backup-key-file").is_empty() {
+        return Err(wrong("backup-key-file", &"it needs --backup-to"));
+    }
+    if ["", "off"].contains(&flags.value("backup-to")) {
         return Ok(None);
     }
     let target = Target::parse(flags.value("backup-to")).map_err(|error| wrong("backup-to", &error))?;
@@ -82,4 +85,21 @@ pub fn retention(text: &str) -> Result<std::time::Duration, &'static str> {
 
 fn invalid(name: &'static str, value: &str, reason: &dyn std::fmt::Display) -> ConfigError {
     ConfigError::Value { name, value: value.to_owned(), reason: reason.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+
+    #[test]
+    fn off_is_no_folder_and_a_key_needs_a_target() {
+        let backs_up = |flag: &str| {
+            let flags = Flags::parse(vec![OsString::from(flag)], []).unwrap();
+            backup_settings(&flags).map(|settings| settings.is_some()).map_err(|error| error.to_string())
+        };
+        assert_eq!((backs_up("--backup-to=folder"), backs_up("--backup-to=off")), (Ok(true), Ok(false)));
+        assert!(backs_up("--backup-key-file=key").unwrap_err().ends_with("it needs --backup-to"));
+    }
 }
