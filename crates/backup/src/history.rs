@@ -30,6 +30,8 @@ const SEARCHES_MAX: usize = 4;
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(40);
 /// The store's history can only be read forwards, so it is read in windows of so many revisions.
 const WINDOW: i64 = 4096;
+/// A window with more changes than this is read again as a shorter one.
+const WINDOW_SIZE_BYTES_MAX: usize = 32 << 20;
 const STEP: EventsBound = EventsBound { revisions_max: 256, size_bytes_max: 1 << 20 };
 
 #[derive(Clone, PartialEq, Message)]
@@ -187,17 +189,25 @@ impl Reader<'_> {
     }
 
     async fn read_store(&mut self, mut revisions: Range<i64>) -> Result<(), Error> {
-        let range = self.search.range.clone();
+        let (range, mut window) = (self.search.range.clone(), WINDOW);
         while !revisions.is_empty() && !self.search.is_done() {
-            let start = revisions.start.max(revisions.end - WINDOW);
-            let (mut changes, mut next) = (Vec::new(), start);
-            while next < revisions.end {
+            let start = revisions.start.max(revisions.end - window);
+            let (mut changes, mut size_bytes, mut next) = (Vec::new(), 0, start);
+            while next < revisions.end && size_bytes <= WINDOW_SIZE_BYTES_MAX {
                 let read = self.history.handle.history(&range, next..revisions.end, STEP).await;
                 let part = read.map_err(Error::store)?;
                 let found = part.batches.iter().flat_map(|batch| Change::of_batch(batch));
-                changes.extend(found.filter(|change| self.search.wants(&change.key)));
+                for change in found.filter(|change| self.search.wants(&change.key)) {
+                    size_bytes += change.size_bytes();
+                    changes.push(change);
+                }
                 next = part.next_revision;
             }
+            if next < revisions.end {
+                window = next - start;
+                continue;
+            }
+            window = WINDOW.min(2 * window);
             changes.into_iter().rev().try_for_each(|change| self.add_own(change))?;
             self.search.reached(self.moment(start - 1));
             revisions.end = start;

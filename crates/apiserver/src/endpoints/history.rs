@@ -53,7 +53,7 @@ pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Respon
     let mut body = br#"{"items":["#.to_vec();
     for (place, changes) in changes.chunk_by(|one, next| one.key == next.key).enumerate() {
         body.extend((place > 0).then_some(b','));
-        response::write_json(&mut body, &describe(&call, changes, limit as usize).await);
+        describe(&call, changes, limit as usize, &mut body).await;
     }
     let rest = rest.map(|key| item_of(&call, &key));
     body.extend(format!(r#"],"limits":{},"continue":{}}}"#, json!(limits), json!(rest)).into_bytes());
@@ -66,37 +66,44 @@ fn item_of(call: &Call<'_>, key: &[u8]) -> String {
     String::from_utf8_lossy(key.get(root.len()..).unwrap_or_default()).into_owned()
 }
 
-/// The first `limit` changes of one object.
-async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize) -> Value {
-    let (resource, cacher) = (&call.resource, call.server.cacher());
+/// Writes the first `limit` changes of one object. Two of its versions are in memory at a time.
+async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize, out: &mut Vec<u8>) {
     let item = item_of(call, &changes[0].key);
     let (namespace, name) = item.split_once('/').unwrap_or(("", &item));
-    let mut versions = Vec::new();
-    for KeyChange { value, revision, .. } in changes {
-        versions.push(match value.clone().map(|value| Stored { value, revision: *revision }) {
-            Some(stored) => {
-                cacher.show_former(resource, &item, stored).await.map(|it| Some(it.record().decode()))
-            }
-            None => Ok(None),
-        });
-    }
-    let object = |place: usize| versions.get(place)?.as_ref().ok()?.as_ref();
-    let shown = changes.iter().enumerate().take(limit).map(|(place, change)| {
+    out.extend(
+        format!(r#"{{"namespace":{},"name":{},"changes":["#, json!(namespace), json!(name)).into_bytes(),
+    );
+    let mut earlier = version(call, &item, changes.first()).await;
+    for (place, change) in changes.iter().enumerate().take(limit) {
+        let own = earlier;
+        earlier = version(call, &item, changes.get(place + 1)).await;
+        let object = own.as_ref().ok().and_then(Option::as_ref);
+        let old = earlier.as_ref().ok().and_then(Option::as_ref);
         let kind = match change {
             KeyChange { value: None, .. } => "DELETED",
             KeyChange { is_creation: true, .. } => "ADDED",
             _ => "MODIFIED",
         };
-        json!({
+        let shown = json!({
             "type": kind,
             "revision": change.revision,
             "time": change.time_ms.map(|time_ms| time::format_us(time_ms * 1000)),
-            "manager": object(place).and_then(|new| manager(new, object(place + 1))),
-            "object": object(place),
-            "error": versions[place].as_ref().err().map(|status| &status.message),
-        })
-    });
-    json!({"namespace": namespace, "name": name, "changes": shown.collect::<Vec<_>>()})
+            "manager": object.and_then(|new| manager(new, old)),
+            "object": object,
+            "error": own.as_ref().err().map(|status| &status.message),
+        });
+        out.extend((place > 0).then_some(b','));
+        response::write_json(out, &shown);
+    }
+    out.extend_from_slice(b"]}");
+}
+
+/// The object after a change; `None` after a deletion.
+async fn version(call: &Call<'_>, item: &str, change: Option<&KeyChange>) -> Result<Option<Value>, Status> {
+    let Some(KeyChange { value: Some(value), revision, .. }) = change else { return Ok(None) };
+    let stored = Stored { value: value.clone(), revision: *revision };
+    let shown = call.server.cacher().show_former(&call.resource, item, stored).await?;
+    Ok(Some(shown.record().decode()))
 }
 
 fn parameter<T>(call: &Call<'_>, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Status> {
