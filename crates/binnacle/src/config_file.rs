@@ -1,6 +1,7 @@
 //! The file of `up --config`: flags of the parts, as their own programs take them.
 //!
-//! Invariant: a flag has its effect or is refused. Not here: what `up` sets itself (member/settings.rs).
+//! Invariant: a flag has its effect, causes the warning of its own program, or is refused. Not here: what `up` sets
+//! itself (member/settings.rs).
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -57,6 +58,27 @@ const OF_STORE: Refused = &[
     ),
 ];
 
+/// Of scheduler and controllers.
+const OF_CLIENTS: Refused = &[
+    (
+        &["kubeconfig", "context", "master", "kube-api-", "use-service-account-"],
+        "up connects this part to its API server itself",
+    ),
+    (
+        &["bind-address", "secure-port", "tls-", "client-ca-", "authentication-", "authorization-"],
+        "this part of up has no port",
+    ),
+    (
+        &["root-ca-file", "cluster-signing-cert-", "cluster-signing-key-"],
+        "up uses the keys in the folder pki",
+    ),
+    (&["controllers", "enable-garbage-collector"], "use the flag --controllers"),
+    (&["nodes"], "use the flag --nodes"),
+    (&["emulated-version"], "use the flag --emulated-version"),
+    (&["identity"], "this part has the name of its member"),
+    (&["write-config-to"], "only `binnacle scheduler` writes that file"),
+];
+
 /// Ends of the names of flags whose values are paths.
 const PATHS: &[&str] = &["-file", "-path", "config", "-authority"];
 
@@ -109,14 +131,8 @@ impl Parts {
             let read = flags.and_then(|flags| match section.as_str() {
                 "apiserver" => parts.read_apiserver(&flags),
                 "store" => parts.read_store(&flags),
-                "scheduler" => only(&flags, "config", |path| {
-                    parts.scheduler = scheduler::Settings::read(Path::new(path))?;
-                    Ok(())
-                }),
-                "controllers" => only(&flags, "cluster-cidr", |ranges| {
-                    parts.pod_ranges = ranges.parse().map_err(anyhow::Error::msg)?;
-                    Ok(())
-                }),
+                "scheduler" => parts.read_scheduler(&flags),
+                "controllers" => parts.read_controllers(&flags),
                 _ => bail!("no such section; there are apiserver, store, scheduler and controllers"),
             });
             read.context(section)?;
@@ -128,9 +144,7 @@ impl Parts {
         let mut warnings = Vec::new();
         let mut arguments = arguments(flags, OF_APISERVER)?;
         arguments.push(format!("--emulated-version={}", self.release).into());
-        let parsed = apiserver::Flags::parse_from(arguments, &mut warnings).map_err(|error| {
-            anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
-        })?;
+        let parsed = apiserver::Flags::parse_from(arguments, &mut warnings).map_err(usage)?;
         self.apiserver = parsed.into_config(&mut warnings)?;
         self.apiserver_flags = flags.iter().map(|flag| flag.name.clone()).collect();
         // The others are about flags that are missing, which `up` does not need.
@@ -143,6 +157,18 @@ impl Parts {
         let parsed = store::Flags::parse(arguments(flags, OF_STORE)?, [])?;
         parsed.warnings.iter().for_each(|warning| warn!("{warning}"));
         self.store = store::Config::from_flags(&parsed)?;
+        Ok(())
+    }
+
+    fn read_scheduler(&mut self, flags: &[Flag]) -> Result<()> {
+        let arguments = arguments(&joined(flags), OF_CLIENTS)?;
+        self.scheduler = scheduler::command::parse_settings(arguments).map_err(usage)?;
+        Ok(())
+    }
+
+    fn read_controllers(&mut self, flags: &[Flag]) -> Result<()> {
+        let arguments = arguments(&joined(flags), OF_CLIENTS)?;
+        self.pod_ranges = controllers::command::parse_pod_ranges(arguments).map_err(usage)?;
         Ok(())
     }
 }
@@ -196,12 +222,15 @@ fn arguments(flags: &[Flag], refused: Refused) -> Result<Vec<OsString>> {
     Ok(arguments)
 }
 
-/// For a section with one flag.
-fn only(flags: &[Flag], name: &str, mut read: impl FnMut(&str) -> Result<()>) -> Result<()> {
-    flags.iter().try_for_each(|flag| match flag.name == name {
-        true => read(&flag.values.join(",")),
-        false => bail!("{} cannot be set here; the section has only {name}", flag.name),
-    })
+/// For programs that keep only the last value of a repeated flag, and take lists with commas.
+fn joined(flags: &[Flag]) -> Vec<Flag> {
+    flags.iter().map(|flag| Flag { name: flag.name.clone(), values: vec![flag.values.join(",")] }).collect()
+}
+
+/// The error of a command line, without the advice about its program's `--help`.
+fn usage(error: impl std::fmt::Display) -> anyhow::Error {
+    let text = error.to_string();
+    anyhow!("{}", text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ").trim_end())
 }
 
 #[cfg(test)]
@@ -229,6 +258,19 @@ mod tests {
     }
 
     #[test]
+    fn scheduler_and_controllers_take_the_flags_of_their_programs() {
+        let parts = parse(
+            "scheduler: {scheduler-name: other, leader-elect-lease-duration: 30s}\n\
+             controllers: {cluster-cidr: [10.244.0.0/16, 'fd00::/56'], leader-elect: true}",
+        )
+        .unwrap();
+        assert!(format!("{:?}", parts.scheduler).contains("lease_duration: 30s"));
+        assert_eq!(Ok(parts.pod_ranges), "10.244.0.0/16,fd00::/56".parse::<controllers::PodRanges>());
+        let parts = parse("controllers: {cluster-cidr: 10.244.0.0/16, allocate-node-cidrs: false}").unwrap();
+        assert_eq!(parts.pod_ranges, controllers::PodRanges::default());
+    }
+
+    #[test]
     fn what_would_have_no_effect_is_refused() {
         for (text, expected) in [
             ("api: {}", "api: no such section"),
@@ -238,7 +280,10 @@ mod tests {
             ("apiserver: [a]", "apiserver must be a map of flags"),
             ("store: {data-dir: x}", "store: data-dir cannot be set here"),
             ("store: {heartbeat-interval: 0}", "store: --heartbeat-interval must be >0"),
-            ("controllers: {leader-elect: true}", "controllers: leader-elect cannot be set here"),
+            ("scheduler: {no-such: 1}", "scheduler: unknown flag: --no-such"),
+            ("scheduler: {leader-elect-lease-duration: 1s}", "scheduler: the lease duration must be longer"),
+            ("controllers: {kubeconfig: a}", "controllers: kubeconfig cannot be set here"),
+            ("controllers: {cluster-cidr: a}", "controllers: invalid value 'a' for '--cluster-cidr"),
             ("store: {}\nstore: {}", "line 2: key \"store\" already set in map"),
         ] {
             let error = parse(text).err().unwrap();

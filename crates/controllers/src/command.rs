@@ -108,6 +108,15 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// The ranges that a command line gives, for controllers in another program. Its other flags are only checked.
+pub fn parse_pod_ranges(arguments: Vec<OsString>) -> Result<PodRanges, clap::Error> {
+    component::parse::<Flags>(arguments, inert::ROWS).map(|flags| pod_ranges(&flags))
+}
+
+fn pod_ranges(flags: &Flags) -> PodRanges {
+    if flags.allocate_node_cidrs.0 { flags.cluster_cidr.clone() } else { PodRanges::default() }
+}
+
 fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = flags.common.endpoint(None)?;
     let read = |path: &Option<PathBuf>| -> Result<Option<String>, ReadError> {
@@ -118,6 +127,7 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     let root_ca_pem = read(&flags.root_ca_file)?;
     let signing = read(&flags.cluster_signing_cert_file)?.zip(read(&flags.cluster_signing_key_file)?);
     let signer = signing.map(|(certificate, key)| Signer::new(&certificate, &key)).transpose()?.map(Arc::new);
+    let pod_ranges = pod_ranges(&flags);
     let identity = flags.identity.unwrap_or_else(|| format!("controllers-{}", std::process::id()));
     let config = Config {
         identity: identity.clone(),
@@ -128,7 +138,7 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
             GoBool(true) => flags.controllers,
             GoBool(false) => format!("{},-garbage-collector-controller", flags.controllers).parse()?,
         },
-        pod_ranges: if flags.allocate_node_cidrs.0 { flags.cluster_cidr } else { PodRanges::default() },
+        pod_ranges,
         identities: match flags.use_service_account_credentials {
             None => Identities::Detect,
             Some(GoBool(true)) => Identities::ServiceAccounts,

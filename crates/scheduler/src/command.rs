@@ -93,6 +93,11 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// The settings that a command line gives, for a scheduler in another program. Flags about the process are ignored.
+pub fn parse_settings(arguments: Vec<OsString>) -> Result<Settings, Box<dyn std::error::Error>> {
+    settings(&component::parse::<Flags>(arguments, INERT)?)
+}
+
 fn settings(flags: &Flags) -> Result<Settings, Box<dyn std::error::Error>> {
     let mut settings = flags.config.as_deref().map(Settings::read).transpose()?.unwrap_or_default();
     if let Some(name) = &flags.scheduler_name {
