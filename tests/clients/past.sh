@@ -33,7 +33,7 @@ eventually() {
 }
 revision() { binnacle ctl get k -w fields | awk '$1 == "\"Revision\"" {print $3}'; }
 has_revision() { curl -s "$ETCDCTL_ENDPOINTS/metrics" | awk -v wanted="$1" '$1 == "binnacle_backup_revision" && $2 >= wanted {print "yes"}'; }
-backed_up() { eventually yes has_revision "$(revision)"; }
+backed_up() { eventually '^[0-9]+$' revision && eventually yes has_revision "$(grep -Ex '[0-9]+' last)"; }
 field() { kubectl -n shop get "$1" -o "jsonpath={$2}"; }
 export HOME=$PWD KUBECONFIG=$PWD/binnacle-data/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:2379
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
@@ -169,7 +169,7 @@ cluster=$!
 eventually 'Ctrl-C stops' cat cluster.log
 export KUBECONFIG=binnacle-cluster/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:7011
 eventually 'the last backup is' binnacle doctor
-kubectl create configmap last-words
+eventually 'created|exists' kubectl create configmap last-words
 backed_up
 kill "$cluster"
 wait "$cluster"

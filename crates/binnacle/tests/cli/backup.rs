@@ -209,6 +209,8 @@ async fn through_kills_of_leader_and_writer_every_revision_restores_to_the_clust
         let revision = rand::rng().random_range(first..compacted);
         hashes.push((revision, hash(&urls[0], revision).await?));
     }
+    // A writer that is behind would otherwise report a gap.
+    backed_up(&urls[0]).await?;
     let compact = pb::CompactionRequest { revision: compacted, physical: true };
     until("the compaction", async || {
         drop(client(&urls[0])?.kv.compact(compact).await);
@@ -334,7 +336,8 @@ async fn history_and_undelete_reach_behind_a_compaction_and_a_gap_is_reported() 
     for line in ["put b 2", "put b 3", "compact 13"] {
         place.ask(&store, &format!("ctl {line}"))?;
     }
-    assert!(place.ask(&store, "history key b")?.starts_with("The history begins at revision 13 "));
+    // With a time only if the member's clock has begun before these writes.
+    assert!(place.ask(&store, "history key b")?.starts_with("The history begins at revision 13"));
     drop(store);
     // One more start, after which the member has no changes in its memory.
     drop(place.start("--data-dir=d").await.and_then(|store| place.ask(&store, "ctl defrag"))?);
