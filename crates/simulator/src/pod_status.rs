@@ -85,12 +85,7 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
         return Update::None.into();
     }
     if is_inherited(pod) {
-        if pod.spec().ephemeral_containers().len() <= pod.status().ephemeral_container_statuses().len() {
-            return Update::None.into();
-        }
-        let mut status = pod.status().json().clone();
-        update_ephemeral_containers(pod, &mut status, now);
-        return Update::Status(status).into();
+        return keep(pod, now).into();
     }
     let pod_ips = if pod.spec().host_network() { host_ips } else { pod_ips };
     if pod.status().start_time().text().is_empty() {
@@ -130,6 +125,25 @@ fn is_inherited(pod: Pod<'_>) -> bool {
                 .iter()
                 .any(|key| pod.meta().annotation(key).is_some())
     })
+}
+
+/// An inherited pod only starts ephemeral containers, and gets ready again when its node has come back.
+fn keep(pod: Pod<'_>, now: Now) -> Update {
+    let spec = pod.spec();
+    let recovers = !pod.is_true("Ready")
+        && pod.is_true("ContainersReady")
+        && spec.readiness_gates().iter().all(|gate| pod.is_true(gate.condition_type()));
+    if !recovers && spec.ephemeral_containers().len() <= pod.status().ephemeral_container_statuses().len() {
+        return Update::None;
+    }
+    let mut status = pod.status().json().clone();
+    update_ephemeral_containers(pod, &mut status, now);
+    if recovers {
+        let mut known = pod.copy_conditions();
+        conditions::set(&mut known, conditions::condition("Ready", "True", "", "", now));
+        PodStatusMut::of(&mut status).conditions().set_json(json!(known));
+    }
+    Update::Status(status)
 }
 
 /// Ephemeral containers start at once, and end with their pod.
@@ -180,15 +194,15 @@ fn container_status(pod: Pod<'_>, container: Container<'_>, state: &Value) -> Va
     let (name, state) = (container.name(), ContainerState::of(state));
     let runs = state.running().is_set();
     let ended_well = state.terminated().option().is_some_and(|end| end.exit_code() == 0);
-    let id = if state.waiting().is_set() {
-        String::new()
-    } else {
-        format!("{RUNTIME}{}/{name}", pod.meta().uid())
-    };
+    let id = if state.waiting().is_set() { String::new() } else { container_id(pod, name) };
     json!({
         "name": name, "image": container.image(), "imageID": "", "restartCount": 0, "state": state.json(),
         "lastState": {}, "started": runs, "ready": runs && is_ready(pod) || ended_well, "containerID": id,
     })
+}
+
+fn container_id(pod: Pod<'_>, name: &str) -> String {
+    format!("{RUNTIME}{}/{name}", pod.meta().uid())
 }
 
 fn is_ready(pod: Pod<'_>) -> bool {
@@ -224,6 +238,9 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
     };
     let ready = is_ready(pod);
     for mut container in PodStatusMut::of(&mut status).container_statuses().items() {
+        // So an inherited pod also follows the removal of its setting.
+        let id = container_id(pod, container.view().name());
+        container.container_id().set(id);
         let restarts = container.view().restart_count();
         if let Some(started_s) = container.view().state().running().started_at().unix_s() {
             container.ready().set(ready);
@@ -479,6 +496,24 @@ mod tests {
             };
             assert!(status["ephemeralContainerStatuses"][0]["state"]["running"].is_object(), "{status}");
         }
+    }
+
+    #[test]
+    fn a_pod_of_a_real_kubelet_gets_ready_again_after_a_setting_and_after_a_failure_of_its_node() {
+        let since = "1970-01-01T00:00:00Z";
+        let container = json!({"name": "a", "containerID": "containerd://1", "ready": true,
+            "state": {"running": {"startedAt": since}}});
+        let conditions =
+            json!([{"type": "ContainersReady", "status": "True"}, {"type": "Ready", "status": "False"}]);
+        let mut copied = pod("Always", &[("ready", "false")]);
+        copied["status"] = json!({"phase": "Running", "startTime": since, "containerStatuses": [container], "conditions": conditions});
+        let Update::Status(unready) = next(Pod::of(&copied), &[], &[], Now::default()).update else {
+            panic!("no status")
+        };
+        copied["metadata"]["annotations"] = json!({});
+        assert_eq!(life(copied.clone()), "0 Running ready");
+        copied["status"] = unready;
+        assert_eq!(life(copied), "0 Running ready");
     }
 
     #[test]
