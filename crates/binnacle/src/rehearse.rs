@@ -112,13 +112,17 @@ impl Rehearsal {
         self.mark.as_ref().map_or("*", |mark| &mark.controllers)
     }
 
+    pub(crate) fn is_copy(&self) -> bool {
+        self.mark.is_some()
+    }
+
     /// Whether the cluster has nodes without `--nodes`.
     pub(crate) fn has_nodes(&self) -> bool {
-        self.mark.is_some() || self.pools.is_some()
+        self.is_copy() || self.pools.is_some()
     }
 
     pub(crate) fn confine(&self, config: &mut apiserver::Config) {
-        if self.mark.is_some() {
+        if self.is_copy() {
             config.egress =
                 apiserver::Egress { cluster: Some(Proxy::closed()), control_plane: Some(Proxy::closed()) };
         }

@@ -42,6 +42,9 @@ async fn advertise(started: &Started, address: IpAddr) -> Result<()> {
         ensure!(known == address, "this member advertises {known} already");
         return Ok(());
     }
+    // Members that join would call the webhooks of the source.
+    ensure!(!plan.rehearsal.is_copy(), "this cluster is a copy, which other machines cannot join");
+    ensure!(plan.is_durable, "this cluster is temporary, so other machines cannot join it");
     ensure!(
         started.member.roster.count() == 1,
         "the store has other members, which know this one without TLS"

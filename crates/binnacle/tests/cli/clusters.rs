@@ -120,3 +120,13 @@ fn a_failed_start_fails_the_script_and_a_killed_cluster_is_cleaned_up() {
         (user.clusters().is_empty() && !user.has_temporary_files()).then_some(())
     });
 }
+
+#[test]
+fn a_running_copy_does_not_open_itself_to_other_machines() {
+    let user = User::new();
+    std::fs::write(user.path("dump.yaml"), "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+        .unwrap();
+    let line = user.run("binnacle up --temporary --detach --from dump.yaml");
+    let output = user.shell(&format!("{line} binnacle member advertise 127.0.0.2"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("this cluster is a copy"), "{output:?}");
+}
