@@ -37,7 +37,13 @@ fn raise_file_limit() {
 /// The `main` of the program `binnacle`.
 pub fn main() -> ExitCode {
     raise_file_limit();
-    let cli = Cli::parse_from(arguments(std::env::args_os().collect()));
+    let words = arguments(std::env::args_os().collect());
+    let cli = Cli::try_parse_from(&words).unwrap_or_else(|error| {
+        if error.use_stderr() {
+            detach::refuse(&words);
+        }
+        error.exit()
+    });
     match cli.command {
         Command::Up(options) if detach::is_wanted(&options.lifetime.background) => block_on(detach::run()),
         Command::LocalCluster(options) if detach::is_wanted(&options.background) => block_on(detach::run()),

@@ -3,6 +3,7 @@
 //! Invariants: standard output gets one line for `eval`: the `export` of KUBECONFIG, or `false` after a failure, so
 //! that a script does not go on with another cluster. The background process holds none of the caller's outputs open.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 use std::process::{ExitCode, Stdio};
@@ -18,11 +19,21 @@ use crate::shell::{quoted_path, say};
 use crate::{running, signals};
 
 const EXPORT: &str = "export KUBECONFIG=";
+const FAILED: &str = "false";
 /// How often new lines of the log are shown during the start.
 const LOG_PERIOD: Duration = Duration::from_millis(200);
 
 pub(crate) fn is_wanted(options: &Background) -> bool {
     options.detach && options.detached_log.is_none()
+}
+
+/// For a command line with a mistake. `eval` would take no output for a success.
+pub(crate) fn refuse(arguments: &[OsString]) {
+    let starts = arguments.get(1).is_some_and(|word| word == "up" || word == "local-cluster");
+    let mut own = arguments.iter().take_while(|word| *word != "--");
+    if starts && own.any(|word| word == "--detach" || word == "-d") {
+        say(FAILED);
+    }
 }
 
 /// For the process that runs a cluster, before it starts it.
@@ -40,7 +51,7 @@ pub(crate) fn export(kubeconfig: &Path) -> String {
 
 pub(crate) async fn run() -> Result<ExitCode> {
     let line = start().await;
-    say(line.as_ref().ok().and_then(Option::as_deref).unwrap_or("false"));
+    say(line.as_ref().ok().and_then(Option::as_deref).unwrap_or(FAILED));
     Ok(if line?.is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -113,6 +113,8 @@ fn a_failed_start_fails_the_script_and_a_killed_cluster_is_cleaned_up() {
         output.stdout.is_empty() && error.starts_with("binnacle: a cluster named shop runs already"),
         "{output:?}"
     );
+    let output = user.shell("eval \"$(binnacle up --temporary --detach --nodez 3)\"; echo went on");
+    assert!(output.stdout.is_empty() && !output.status.success(), "{output:?}");
     let error = String::from_utf8(user.shell("binnacle down").stderr).unwrap();
     assert!(error.ends_with("runs here; name one of shop\n"), "{error}");
     user.run(&format!("kill -9 {}", user.clusters()[0]["process"]));
