@@ -20,8 +20,8 @@ const API_SERVICES: ResourceId<'_> = ResourceId { group: "apiregistration.k8s.io
 const ENDPOINTS: ResourceId<'_> = ResourceId { group: "", plural: "endpoints" };
 const ENDPOINT_SLICES: ResourceId<'_> = ResourceId { group: "discovery.k8s.io", plural: "endpointslices" };
 
-/// Other annotations may repeat the values, as that of `kubectl apply` does.
-const KEPT_ON_SECRETS: &[&str] = &["kubernetes.io/", "meta.helm.sh/"];
+/// Other annotations may repeat the values, as those of `kubectl apply` and of `--record` do.
+const KEPT_ON_SECRETS: &[&str] = &["kubernetes.io/service-account.", "meta.helm.sh/"];
 /// `{}` in base64: the values of these types must be JSON.
 const EMPTY_JSON: &str = "e30=";
 

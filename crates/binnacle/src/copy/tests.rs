@@ -82,7 +82,8 @@ fn a_broken_dump_names_its_line() {
 
 #[test]
 fn no_value_of_a_secret_is_left() {
-    let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": "hunter2", "meta.helm.sh/release-name": "a"});
+    let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": "hunter2",
+        "kubernetes.io/change-cause": "kubectl patch hunter2", "meta.helm.sh/release-name": "a"});
     let copy = copy(&[
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a", "annotations": annotations},
         "data": {"one": "aHVudGVyMg=="}, "stringData": {"two": "hunter2"}}),
