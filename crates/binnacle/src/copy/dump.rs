@@ -291,9 +291,9 @@ impl<T: Send> Dump<'_, T> {
         } else {
             let (value, duplicates) =
                 yaml::decode(text.as_bytes()).map_err(|error| self.yaml_error(place.start, error))?;
-            if let Some((line, why)) =
-                duplicates.first().and_then(|text| text.strip_prefix("line ")?.split_once(": "))
-            {
+            // Charts often repeat a label, and kubectl takes the last one.
+            let second = duplicates.iter().find(|text| text.contains("key \"kind\""));
+            if let Some((line, why)) = second.and_then(|text| text.strip_prefix("line ")?.split_once(": ")) {
                 let why = format!("{why}; a line with `---` must be between two objects");
                 return Err(self.error(place.start, line.parse().unwrap_or(1), why));
             }

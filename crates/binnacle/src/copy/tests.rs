@@ -81,6 +81,12 @@ fn a_broken_dump_names_its_line() {
 }
 
 #[test]
+fn of_a_repeated_label_the_last_one_counts() {
+    let text = "apiVersion: v1\nkind: Node\nmetadata:\n  name: a\n  labels:\n    app: x\n    app: z\n";
+    assert_eq!(dump::read(text.into(), false).unwrap()[0].value()["metadata"]["labels"]["app"], "z");
+}
+
+#[test]
 fn no_value_of_a_secret_is_left() {
     let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": "hunter2",
         "kubernetes.io/change-cause": "kubectl patch hunter2", "meta.helm.sh/release-name": "a"});
