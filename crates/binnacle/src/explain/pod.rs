@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use http::Method;
 use kubeclient::{Client, Error};
 use scheduler::account::{Account, NodeGroup, account};
@@ -98,6 +98,11 @@ async fn of_existing(client: &Client, namespace: &str, name: &str) -> Result<(Va
 /// The pod as the API server would create it, or why it would not, for example because of a quota.
 async fn admitted(client: &Client, mut pod: Value, namespace: &str) -> Result<Result<Value, Error>> {
     let namespace = pod["metadata"]["namespace"].as_str().unwrap_or(namespace).to_owned();
+    // A `?` or `#` in it would take `dryRun` out of the query.
+    ensure!(
+        apimachinery::names::dns1123_label(&namespace).is_empty(),
+        "{namespace:?} is no name of a namespace"
+    );
     let path = format!("/api/v1/namespaces/{namespace}/pods?dryRun=All");
     let mut answer = client.request(Method::POST, &path, Some(&pod)).await;
     if answer.as_ref().is_err_and(Error::is_already_exists)
