@@ -167,6 +167,20 @@ fn a_daemon_set_gets_a_pod_on_each_node_that_it_tolerates() {
 }
 
 #[test]
+fn a_daemon_set_with_pods_of_two_revisions_gets_no_second_pod_on_a_node() {
+    let pods = ["a1", "b1"].map(|node| {
+        let labels = json!({"app": "new", "controller-revision-hash": node});
+        with(running(node, "DaemonSet/new", "1", node), "/metadata", "labels", labels)
+    });
+    let cluster = snapshot(["a1", "b1"].map(machine).into_iter().chain(pods));
+    let set = with(workload("DaemonSet", 0, "1"), "/metadata", "uid", json!("DaemonSet/new"));
+    let mut rollout = Rollout::default();
+    rollout.workloads.extend(Workload::new(&cluster, set.clone(), Some(&set), None));
+    let forecast = answer(&cluster, Vec::new(), &[], &|rehearsal| rollout.play(rehearsal));
+    assert_eq!(fates(&forecast), ["a1 Stays a1", "b1 Stays b1"]);
+}
+
+#[test]
 fn a_stateful_set_needs_volumes_and_starts_its_pods_in_order() {
     let claims = json!([{"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"]}}]);
     let set = with(workload("StatefulSet", 2, "1"), "/spec", "volumeClaimTemplates", claims);

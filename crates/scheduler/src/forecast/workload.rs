@@ -247,9 +247,11 @@ impl Workload {
                 let kept: Vec<_> = current.collect();
                 let pending = kept.iter().filter_map(|pod| pod.node_selector.node_names());
                 let pending: HashSet<&str> = pending.flatten().collect();
-                // Also finds the copies on nodes that were added.
+                // Also finds the copies on nodes that were added, and pods of an earlier revision.
                 let is_own = |pod: &Arc<Pod>| {
-                    model.labels.iter().all(|(key, value)| pod.labels.get(key) == Some(value))
+                    let mut labels =
+                        model.labels.iter().filter(|(key, _)| !REVISION_LABELS.contains(&key.as_str()));
+                    labels.all(|(key, value)| pod.labels.get(key) == Some(value))
                         && controller_uid(pod).as_deref() == owner
                 };
                 let lacks = |node: &&Node| {
@@ -335,9 +337,11 @@ fn pods_of(snapshot: &Snapshot, workload: &Value) -> Vec<Arc<Pod>> {
     let owners: HashSet<&str> = sets.map(|set| set.uid()).chain([uid]).collect();
     // The selector only saves decoding the other pods.
     let selector = appsv1::Deployment::of(workload).spec().selector().match_labels();
+    let (namespace, is_pod) = (meta::of(workload).namespace(), meta::of(workload).kind() == "Pod");
     let is_own = |pod: &&Arc<Pod>| {
         *pod.uid == *uid
-            || pod.namespace == meta::of(workload).namespace()
+            || !is_pod
+                && pod.namespace == namespace
                 && selector.iter().all(|(key, value)| pod.labels.get(key).is_some_and(|own| own == value))
                 && controller_uid(pod).is_some_and(|uid| owners.contains(&*uid))
     };
