@@ -76,7 +76,8 @@ class Shell:
         for link in ["bin/binnacle", "work/target/release/binnacle"]:
             (root / link).symlink_to(binnacle)
         (root / "work/scripts").symlink_to(CHECKOUT / "scripts")
-        environment = {name: value for name, value in os.environ.items() if name != "KUBECONFIG"}
+        of_user = ("KUBECONFIG", "XDG_STATE_HOME")
+        environment = {name: value for name, value in os.environ.items() if name not in of_user}
         environment |= {"PATH": f"{root / 'bin'}:{os.environ['PATH']}", "HOME": str(root / "home")}
         self.bash = subprocess.Popen(
             [*ISOLATED, "bash"], stdin=subprocess.PIPE, cwd=root / "work", env=environment, text=True
