@@ -16,12 +16,13 @@ mod scalar;
 
 use serde_json::Value;
 
+pub use encoding::{BrokenText, text};
 pub use error::{DEPTH_MAX, DecodeError};
 
 /// Parses the only document in `bytes`, YAML or JSON, encoded as UTF-8 or UTF-16. Of a duplicate member the last
 /// value counts, and the second result has a message such as `line 3: key "b" already set in map` for each.
 pub fn decode(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
-    compose::document(&encoding::text(bytes)?)
+    compose::document(&text(bytes)?)
 }
 
 /// Writes a tree as YAML, as kubectl does. Strings that a Go program would read as a number or boolean are quoted.

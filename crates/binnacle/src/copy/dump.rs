@@ -40,34 +40,14 @@ pub(super) fn read(bytes: Vec<u8>, keeps_secrets: bool) -> Result<Vec<Object>, D
 type Convert<'a, T> = &'a (dyn Fn(Value) -> Result<Option<T>, ObjectError> + Sync);
 
 pub(super) fn read_as<T: Send>(bytes: Vec<u8>, convert: Convert<'_, T>) -> Result<Vec<T>, DumpError> {
-    let text = decode(bytes)?;
+    let why = "this is neither UTF-8 nor UTF-16 text; save the file as UTF-8";
+    let text = yaml::text(&bytes).map_err(|broken| DumpError { line: broken.line, why: why.to_owned() })?;
     let dump = Dump { text: &text, convert };
     match dump.parse(&dump.pieces(true)?) {
         // An alias may refer to another item.
         Err(error) if error.why.contains("anchor") => dump.parse(&dump.pieces(false)?),
         parsed => parsed,
     }
-}
-
-fn decode(bytes: Vec<u8>) -> Result<String, DumpError> {
-    let broken = |before: &str| DumpError {
-        line: before.matches('\n').count() + 1,
-        why: "this is neither UTF-8 nor UTF-16 text; save the file as UTF-8".to_owned(),
-    };
-    let unit = match bytes[..] {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => u16::from_be_bytes,
-        _ => {
-            return String::from_utf8(bytes).map_err(|error| {
-                broken(&String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]))
-            });
-        }
-    };
-    let ((pairs, rest), mut text) = (bytes.as_chunks(), String::new());
-    for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(letter.map_err(|_| broken(&text))?);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(broken(&text)) }
 }
 
 fn type_of(object: &Value) -> Type {
