@@ -59,6 +59,7 @@ impl Registry {
             match self.storage.update(&key, old.revision(), text, None, &[], write.deadline).await? {
                 Swapped::At(revision) => {
                     announced.written(revision);
+                    self.wait_for_readers(write, revision).await;
                     return Ok(true);
                 }
                 Swapped::Conflict => current = Some(old),

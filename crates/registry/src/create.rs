@@ -78,7 +78,7 @@ impl Registry {
             match &stored {
                 Stored::Object(object) => {
                     self.record_charge(write.stored(), charge, object.revision());
-                    self.wait_until_cached(write, object.revision()).await;
+                    self.wait_for_readers(write, object.revision()).await;
                 }
                 Stored::Exists | Stored::Conflict => charge.failed(),
             }

@@ -102,7 +102,7 @@ impl Registry {
     }
 
     pub(crate) async fn after_removal(&self, write: &Write<'_>, object: &Value, revision: i64) {
-        self.wait_until_cached(write, revision).await;
+        self.wait_for_readers(write, revision).await;
         // From 1.37 on, only the controller of Endpoints deletes them.
         let is_older = self.config().feature_gates.releases().emulated.0 < 37;
         if is_older && Extension::of(write.stored()) == Extension::Service {
@@ -166,7 +166,7 @@ impl Registry {
                 let announced = self.cacher().kind(stored)?.announce(item, Some(value), &encoded);
                 match self.storage.update(&key, old.revision(), text, ttl_s, &[], write.deadline).await? {
                     Swapped::At(revision) => {
-                        self.wait_until_cached(write, revision).await;
+                        self.wait_for_readers(write, revision).await;
                         let object = announced.written(revision);
                         return Ok(Ok(Deleted::Pending(self.last_seen(write, &object).await?)));
                     }

@@ -169,14 +169,18 @@ impl Registry {
     }
 
     /// After a write of an object that affects the checks of other requests, waits until this server has processed it.
-    /// So the client's next request is checked against it.
-    pub(crate) async fn wait_until_cached(&self, write: &Write<'_>, revision: i64) {
+    /// So the client's next request is checked against it. Any write waits a little for watchers that lag.
+    pub(crate) async fn wait_for_readers(&self, write: &Write<'_>, revision: i64) {
         if write.stored().options().configures_admission && !write.is_own() {
             self.cacher()
                 .store_of(write.stored())
                 .feed
                 .wait(revision, write.deadline.min(Instant::now() + CACHE_WAIT_TIMEOUT))
                 .await;
+        }
+        if let Some(kind) = self.cacher().cache().kind(write.stored()) {
+            // The write is done, so its answer must not come too late.
+            kind.wait_for_followers(write.deadline - write.deadline.duration_since(Instant::now()) / 2).await;
         }
     }
 }

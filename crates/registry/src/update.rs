@@ -148,7 +148,7 @@ impl Registry {
                 if let Swapped::At(revision) = swapped {
                     let object = announced.written(revision);
                     self.record_charge(stored, charge, revision);
-                    self.wait_until_cached(write, revision).await;
+                    self.wait_for_readers(write, revision).await;
                     return Ok(Ok(object));
                 }
                 swapped

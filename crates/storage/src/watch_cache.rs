@@ -5,11 +5,13 @@
 //!   events, so no snapshots are kept.
 //! - The history is limited in events and bytes; a request for older events gets `TooOld`.
 //! - A watcher is a position in the history, without a buffer, so a slow one costs nothing and delays no other.
+//!   Only watchers in this process hold back writers and the history (followers.rs).
 //! - Locks are held only for short, synchronous sections.
 //!
 //! Not here: where changes come from (feed.rs).
 
 mod by_node;
+mod followers;
 mod frames;
 mod objects;
 mod own_writes;
@@ -22,17 +24,21 @@ use std::sync::{Arc, OnceLock};
 use apimachinery::kinds::{self, Resource, Text};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::object::Object;
 use crate::record::Record;
 
 use by_node::ByNode;
+use followers::{Follower, Followers};
 pub use objects::{Change, Objects, Snapshot};
 
 /// Limit of events kept per resource.
 const HISTORY_EVENTS_MAX: usize = 8_192;
 /// Limit of the total size of the objects in these events, per resource.
 const HISTORY_BYTES_MAX: usize = 32 << 20;
+/// The history grows to so many times its limits for a watcher in this process.
+const HISTORY_FACTOR_MAX: usize = 8;
 /// Limit of past states that are kept for paged lists, per resource.
 const PINNED_STATES_MAX: usize = 16;
 
@@ -193,8 +199,8 @@ impl WatchCache {
         let snapshot = Snapshot { objects: state.objects.clone(), revision: applied.max(state.revision) };
         let next = state.first + state.history.len() as u64;
         drop(state);
-        let cursor =
-            Cursor { kind: kind.clone(), next, after: snapshot.revision, changed: kind.wakes.subscribe() };
+        let changed = kind.wakes.subscribe();
+        let cursor = Cursor { kind: kind.clone(), next, after: snapshot.revision, changed, follower: None };
         (snapshot, cursor)
     }
 
@@ -235,6 +241,7 @@ pub struct KindCache {
     /// Watchers of the pods of one node wait here instead.
     by_node: ByNode,
     own_writes: own_writes::OwnWrites,
+    followers: Followers,
 }
 
 struct State {
@@ -251,6 +258,11 @@ struct State {
 }
 
 impl State {
+    /// Whether the history is larger than so many times its limits.
+    fn exceeds(&self, factor: usize) -> bool {
+        self.history.len() > factor * HISTORY_EVENTS_MAX || self.size_bytes > factor * HISTORY_BYTES_MAX
+    }
+
     /// Keeps a past state, unless it is already kept or older than the history.
     fn pin(&mut self, revision: i64, objects: &Objects) {
         if revision < self.oldest || self.pinned.iter().any(|(at, _)| *at == revision) {
@@ -281,6 +293,7 @@ impl KindCache {
             wakes: wakes::Wakes::new(),
             by_node: ByNode::default(),
             own_writes: own_writes::OwnWrites::default(),
+            followers: Followers::default(),
         }
     }
 
@@ -336,7 +349,7 @@ impl KindCache {
             state.history.push_back(Arc::new(event));
         }
         state.revision = revision;
-        while state.history.len() > HISTORY_EVENTS_MAX || state.size_bytes > HISTORY_BYTES_MAX {
+        while state.exceeds(1) && (state.exceeds(HISTORY_FACTOR_MAX) || !self.followers.need(state.first)) {
             let Some(event) = state.history.pop_front() else { break };
             state.first += 1;
             state.size_bytes -= event.size_bytes();
@@ -349,6 +362,15 @@ impl KindCache {
         self.by_node.wake(nodes.as_ref(), first, next);
     }
 
+    /// Call this after a write. It waits a little if a watcher in this process is far behind.
+    pub async fn wait_for_followers(&self, deadline: Instant) {
+        let next = {
+            let state = self.state.read();
+            state.first + state.history.len() as u64
+        };
+        self.followers.wait(next, deadline).await;
+    }
+
     /// Continues after `revision`, which may be in the future.
     pub fn watch_from(self: &Arc<KindCache>, revision: i64) -> Result<Cursor, TooOld> {
         let changed = self.wakes.subscribe();
@@ -359,7 +381,7 @@ impl KindCache {
         let skipped = state.history.partition_point(|event| event.revision <= revision);
         let next = state.first + skipped as u64;
         drop(state);
-        Ok(Cursor { kind: self.clone(), next, after: revision, changed })
+        Ok(Cursor { kind: self.clone(), next, after: revision, changed, follower: None })
     }
 }
 
@@ -370,6 +392,7 @@ pub struct Cursor {
     /// Only later revisions are delivered, for a watch that starts in the future.
     after: i64,
     changed: watch::Receiver<u64>,
+    follower: Option<Follower>,
 }
 
 impl Cursor {
@@ -389,6 +412,7 @@ impl Cursor {
         }
         drop(state);
         self.next += events.len() as u64;
+        self.note_progress();
         let after = self.after;
         if let Some(last) = events.last() {
             self.after = self.after.max(last.revision);
@@ -397,6 +421,18 @@ impl Cursor {
             return Ok(events);
         }
         Ok(events.into_iter().filter(|event| event.revision > after).collect())
+    }
+
+    /// For a watcher in this process: from now on writers and the history wait for it, within limits.
+    pub fn hold_back_writers(&mut self) {
+        self.follower = Some(self.kind.followers.add(self.next));
+    }
+
+    /// Tells that the watcher still reads, such as the objects that come before its events.
+    pub fn note_progress(&self) {
+        if let Some(follower) = &self.follower {
+            self.kind.followers.advance(follower, self.next);
+        }
     }
 
     /// From now on waits only for changes of the pods of one node. Read the existing events before.

@@ -83,8 +83,11 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
     }
     let initial =
         initial.map(|snapshot| initial_objects(&call.resource, &call.namespace, &selection, &snapshot));
-    if let Some(node) = selection.node().filter(|_| call.resource.options().indexed_by_node) {
-        cursor.follow_node(node);
+    let is_local = call.request.parts().extensions.get::<InProcess>().is_some();
+    match selection.node().filter(|_| call.resource.options().indexed_by_node) {
+        Some(node) => cursor.follow_node(node),
+        None if is_local => cursor.hold_back_writers(),
+        None => {}
     }
     let lifetime = options
         .timeout_s
@@ -110,7 +113,7 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
         header_due: true,
         form: shared_form(&call, &output, &options.label_selector, &fields),
         stopping: Box::pin(call.server.shutdown().clone().cancelled_owned()),
-        shares_texts: call.request.parts().extensions.get::<InProcess>().is_some(),
+        shares_texts: is_local,
         ready: VecDeque::new(),
         ended: false,
     };
@@ -246,6 +249,7 @@ impl Watcher {
         }
         let initial = self.initial_events();
         if !initial.is_empty() {
+            self.cursor.note_progress();
             return Some(self.chunk(initial));
         }
         loop {
@@ -347,7 +351,8 @@ impl Watcher {
     /// A chunk of the synthetic ADDED events, or the bookmark after them.
     fn initial_events(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
-        while out.len() < FRAME_SIZE_BYTES {
+        // Shared texts are not in `out`.
+        while out.len() < FRAME_SIZE_BYTES && self.ready.len() < 2 * EVENTS_AT_ONCE {
             let Some(record) = self.pending.next() else { break };
             self.frame(&mut out, "ADDED", &record);
         }

@@ -144,3 +144,56 @@ fn a_namespace_is_scanned_without_its_longer_named_neighbours() {
     let items: Vec<_> = snapshot.records("a", Some("a/x\0")).map(|(item, _)| item.to_string()).collect();
     assert_eq!(items, ["a/y"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn writers_wait_for_a_watcher_in_this_process_while_it_reads() {
+    use followers::{LAG_EVENTS_MAX, STALLED_AFTER, WAIT_MAX};
+    let (cache, kind) = cache();
+    let waited = async || {
+        let began = Instant::now();
+        kind.wait_for_followers(began + 10 * WAIT_MAX).await;
+        began.elapsed()
+    };
+    let (_remote, mut local) = (kind.watch_from(10).unwrap(), kind.watch_from(10).unwrap());
+    local.hold_back_writers();
+    let mut revisions = 11..;
+    let mut write = |count: u64| {
+        (0..count).zip(&mut revisions).for_each(|(_, revision)| put(&cache, &kind, "a/x", revision))
+    };
+    write(LAG_EVENTS_MAX);
+    assert!(waited().await.is_zero());
+
+    write(1);
+    let reads = async {
+        tokio::time::sleep(WAIT_MAX / 4).await;
+        local.read(1).unwrap();
+    };
+    assert_eq!(tokio::join!(waited(), reads).0, WAIT_MAX / 4);
+
+    write(1);
+    assert_eq!(waited().await, WAIT_MAX);
+    tokio::time::sleep(STALLED_AFTER).await;
+    assert!(waited().await.is_zero(), "it has stopped reading");
+    local.note_progress();
+    assert_eq!(waited().await, WAIT_MAX);
+    drop(local);
+    assert!(waited().await.is_zero());
+}
+
+#[test]
+fn the_history_grows_for_a_watcher_in_this_process_up_to_a_limit() {
+    let (cache, kind) = cache();
+    let mut local = kind.watch_from(10).unwrap();
+    local.hold_back_writers();
+    let mut revisions = 11..;
+    let mut write = |count: usize| {
+        (0..count).zip(&mut revisions).for_each(|(_, revision)| put(&cache, &kind, "a/x", revision))
+    };
+    write(2 * HISTORY_EVENTS_MAX);
+    assert_eq!(local.read(usize::MAX).unwrap().len(), 2 * HISTORY_EVENTS_MAX);
+    write(1);
+    assert_eq!(kind.state.read().history.len(), HISTORY_EVENTS_MAX);
+    write(HISTORY_FACTOR_MAX * HISTORY_EVENTS_MAX);
+    assert!(local.read(1).is_err());
+    assert_eq!(kind.state.read().history.len(), HISTORY_EVENTS_MAX);
+}
