@@ -7,6 +7,7 @@
 mod core_event;
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -179,11 +180,52 @@ fn shortened(note: &str) -> &str {
 }
 
 struct Series {
-    event: Value,
+    /// Of the first event.
+    name: String,
+    time: Value,
+    note: String,
     count: u64,
     last: Instant,
-    /// The count last written to the server.
-    written: u64,
+    /// The event with the latest count, if that was not written.
+    unwritten: Option<Box<Value>>,
+}
+
+/// Writes of one event follow each other, or a repetition could overtake the creation and be lost.
+#[derive(Default)]
+struct Writes {
+    running: JoinSet<String>,
+    /// By the name of each event that is being written: its latest state, if that has changed meanwhile.
+    next: HashMap<String, Option<(Api, Value)>>,
+}
+
+impl Writes {
+    fn add(&mut self, api: Api, event: Value) {
+        let name = meta::of(&event).name().to_owned();
+        match self.next.entry(name.clone()) {
+            Entry::Occupied(mut next) => *next.get_mut() = Some((api, event)),
+            Entry::Vacant(next) => {
+                next.insert(None);
+                self.running.spawn(async move {
+                    write(api, event).await;
+                    name
+                });
+            }
+        }
+    }
+
+    /// Waits for the end of one write; `None` if none runs. Cancel safe.
+    async fn finish_one(&mut self) -> Option<()> {
+        match self.running.join_next().await? {
+            Ok(name) => {
+                self.next.remove(&name).flatten().into_iter().for_each(|(api, event)| self.add(api, event))
+            }
+            Err(error) => {
+                tracing::error!(%error, "failed to write an event");
+                self.next.clear();
+            }
+        }
+        Some(())
+    }
 }
 
 struct Writer {
@@ -197,34 +239,32 @@ struct Writer {
 
 impl Writer {
     async fn run(mut self, events: &mut mpsc::Receiver<(Value, bool)>, shutdown: CancellationToken) {
-        let mut writes = JoinSet::new();
+        let mut writes = Writes::default();
         let mut finish = tokio::time::interval(Duration::from_secs(60));
         finish.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                Some(written) = writes.join_next() => if let Err(error) = written {
-                    tracing::error!(%error, "failed to write an event");
-                },
-                event = events.recv(), if writes.len() < WRITERS_MAX => {
+                Some(()) = writes.finish_one() => {}
+                event = events.recv(), if writes.running.len() < WRITERS_MAX => {
                     let Some((event, is_counted)) = event else { break };
                     if let Some(event) = self.observe(event, is_counted) {
-                        writes.spawn(match is_counted {
-                            true => write(self.counted_api.clone(), core_event::convert(View::of(&event))),
-                            false => write(self.series_api.clone(), event),
-                        });
+                        match is_counted {
+                            true => writes.add(self.counted_api.clone(), core_event::convert(View::of(&event))),
+                            false => writes.add(self.series_api.clone(), event),
+                        }
                     }
                 }
                 _ = finish.tick() => {
                     for event in self.finished() {
-                        writes.spawn(write(self.series_api.clone(), event));
+                        writes.add(self.series_api.clone(), event);
                     }
                 }
             }
         }
         // give requests in flight a moment to finish
         let _ = tokio::time::timeout(Duration::from_secs(2), async {
-            while writes.join_next().await.is_some() {}
+            while writes.finish_one().await.is_some() {}
         })
         .await;
     }
@@ -253,28 +293,29 @@ impl Writer {
         if let Some(series) = self.series.get_mut(&key) {
             series.count += 1;
             series.last = Instant::now();
-            let (latest, mut first) = (Event::of(&event), EventMut::of(&mut series.event));
-            first
-                .series()
-                .set_json(json!({"count": series.count, "lastObservedTime": latest.event_time().json()}));
+            let observed = std::mem::replace(&mut event["eventTime"], series.time.clone());
+            meta::of_mut(&mut event).set_name(&series.name);
+            let mut fields = EventMut::of(&mut event);
+            fields.series().set_json(json!({"count": series.count, "lastObservedTime": observed}));
             if is_counted {
-                // A combined event has the latest note.
-                first.note().set(latest.note());
-                // The count is written now or with the next one.
-                series.written = series.count;
-                return self.spam_filter.allow(latest).then(|| series.event.clone());
+                // It has the latest note. The count is written now or with the next one.
+                return self.spam_filter.allow(View::of(&event)).then_some(event);
             }
-            if series.written > 1 {
-                return None;
+            fields.note().set(&series.note);
+            if series.count == 2 {
+                return Some(event);
             }
-            series.written = series.count;
-            return Some(series.event.clone());
+            series.unwritten = Some(Box::new(event));
+            return None;
         }
         if self.series.len() >= SERIES_MAX {
             self.series.clear(); // at worst, a repeated event is written as a new one
             self.notes.clear();
         }
-        let series = Series { event: event.clone(), count: 1, last: Instant::now(), written: 1 };
+        let first = Event::of(&event);
+        let (name, note) = (first.metadata().name().to_owned(), first.note().to_owned());
+        let time = first.event_time().json().clone();
+        let series = Series { name, time, note, count: 1, last: Instant::now(), unwritten: None };
         self.series.insert(key, series);
         (!is_counted || self.spam_filter.allow(View::of(&event))).then_some(event)
     }
@@ -284,8 +325,8 @@ impl Writer {
         let mut unwritten = Vec::new();
         self.series.retain(|_, series| {
             let over = series.last.elapsed() >= SERIES_SILENCE;
-            if over && series.count > series.written {
-                unwritten.push(series.event.clone());
+            if over {
+                unwritten.extend(series.unwritten.take().map(|event| *event));
             }
             !over
         });

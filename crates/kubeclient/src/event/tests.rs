@@ -117,6 +117,21 @@ async fn events_of_controllers_have_a_source_and_a_count() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn repetitions_do_not_overtake_the_first_event() {
+    let fake = Fake::new();
+    let recorder = recorder(&fake).for_controllers();
+    fake.set_outage(Outage::Before);
+    record(&recorder, "BackOff", "again");
+    settle(1).await;
+    fake.set_outage(Outage::None);
+    let failed = fake.requests().len();
+    (0..19).for_each(|_| record(&recorder, "BackOff", "again"));
+    settle(60).await;
+    assert_eq!(fake.objects()[0]["count"], 20);
+    assert_eq!(fake.requests().len() - failed, 2, "one creation and one patch");
+}
+
+#[tokio::test(start_paused = true)]
 async fn notes_of_controllers_are_shown_apart_while_they_are_few() {
     let fake = Fake::new();
     let recorder = recorder(&fake).for_controllers();
