@@ -29,6 +29,7 @@ pub struct Api {
     plural: SharedText,
     namespace: Option<SharedText>,
     metadata_only: bool,
+    brief: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -111,6 +112,7 @@ impl Api {
             plural: plural.into(),
             namespace: None,
             metadata_only: false,
+            brief: false,
         }
     }
 
@@ -122,6 +124,12 @@ impl Api {
     /// A handle whose lists and watches return only the objects' metadata, which saves bandwidth and memory.
     pub fn metadata_only(&self) -> Api {
         Api { metadata_only: true, ..self.clone() }
+    }
+
+    /// A handle for writers that read only `metadata.name` and `metadata.resourceVersion` of a returned object. The rest
+    /// may be missing.
+    pub fn brief(self) -> Api {
+        Api { brief: true, ..self }
     }
 
     fn accept(&self, list: bool) -> &'static str {
@@ -353,7 +361,7 @@ impl Api {
             push_encoded(&mut path, value, b"-._~");
             separator = '&';
         }
-        Ok(Call { method, path, body, accept: JSON, minimal: false })
+        Ok(Call { method, path, body, accept: JSON, minimal: false, brief: self.brief })
     }
 }
 

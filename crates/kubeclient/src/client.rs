@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use apimachinery::json;
 use apimachinery::status::Status;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -42,6 +43,8 @@ pub(crate) struct Call {
     pub(crate) accept: &'static str,
     /// The server may omit the object in its response.
     pub(crate) minimal: bool,
+    /// The caller reads only the name and the resource version of the response.
+    pub(crate) brief: bool,
 }
 
 impl Client {
@@ -72,20 +75,30 @@ impl Client {
 
     /// Gets any path, for example `/version` or `/healthz`, and returns the raw body.
     pub async fn get_raw(&self, path: &str) -> Result<Bytes, Error> {
-        let call =
-            Call { method: Method::GET, path: path.to_owned(), body: None, accept: JSON, minimal: false };
+        let call = Call {
+            method: Method::GET,
+            path: path.to_owned(),
+            body: None,
+            accept: JSON,
+            minimal: false,
+            brief: false,
+        };
         self.within_deadline(call).await.map(|(_, body)| body)
     }
 
     /// Sends JSON to any path and parses the JSON response.
     pub async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
         let body = body.map(|value| (JSON, Bytes::from(value.to_string())));
-        self.json(Call { method, path: path.to_owned(), body, accept: JSON, minimal: false }).await
+        self.json(Call { method, path: path.to_owned(), body, accept: JSON, minimal: false, brief: false })
+            .await
     }
 
     pub(crate) async fn json(&self, call: Call) -> Result<Value, Error> {
-        let (method, path) = (call.method.clone(), call.path.clone());
+        let (method, path, is_brief) = (call.method.clone(), call.path.clone(), call.brief);
         let (_, body) = self.within_deadline(call).await?;
+        if is_brief && let Some(object) = name_and_version(&body) {
+            return Ok(object);
+        }
         serde_json::from_slice(&body).map_err(|error| Error::Answer {
             method: method.to_string(),
             path,
@@ -175,6 +188,15 @@ impl Client {
         }
         Ok(response)
     }
+}
+
+/// `None` if the text lacks one of them, or needs the full parser.
+fn name_and_version(object: &[u8]) -> Option<Value> {
+    let metadata = json::text::find(object, &["metadata"])?;
+    let field = |name| serde_json::from_slice::<Value>(json::text::find(metadata, &[name])?).ok();
+    Some(
+        serde_json::json!({"metadata": {"name": field("name")?, "resourceVersion": field("resourceVersion")?}}),
+    )
 }
 
 async fn read(body: Body, method: &Method, path: &str) -> Result<Bytes, Error> {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use apimachinery::{json, meta};
 use bytes::Bytes;
@@ -13,9 +14,10 @@ use bytes::Bytes;
 use crate::Value;
 
 /// Texts whose trees are found while somebody uses them: several readers get the same event at about the same time.
-const KNOWN_MAX: usize = 512;
-/// Unused trees that stay cached, because the reader of an event often reads its object again.
-const KEPT_MAX: usize = 32;
+const KNOWN_MAX: usize = 1024;
+/// Unused trees stay cached for the readers that come a little later: those of so much text, for so long.
+const KEPT_BYTES_MAX: usize = 3 << 20;
+const KEPT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl ObjectText {
         let text = Bytes::from(object.to_string().into_bytes().into_boxed_slice());
         let known = recent().place_for(&text);
         *known.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(object);
-        recent().keep(object.clone());
+        keep(object, text.len());
         ObjectText(text)
     }
 
@@ -54,10 +56,7 @@ impl ObjectText {
 
     /// Empty if there is none.
     pub(crate) fn resource_version(&self) -> String {
-        match json::text::find(&self.0, &["metadata", "resourceVersion"]) {
-            Some(found) => String::from_utf8_lossy(found).trim_matches('"').to_owned(),
-            None => meta::of(&self.tree()).resource_version().to_owned(),
-        }
+        meta::of(&self.tree()).resource_version().to_owned()
     }
 
     fn decode(&self) -> Result<Arc<Value>, serde_json::Error> {
@@ -76,7 +75,8 @@ impl ObjectText {
         }
         let tree = Arc::new(object);
         *known = Arc::downgrade(&tree);
-        recent().keep(tree.clone());
+        drop(known);
+        keep(&tree, self.0.len());
         Ok(tree)
     }
 }
@@ -86,8 +86,12 @@ pub(crate) fn is_known(text: &Bytes) -> bool {
     recent().trees.contains_key(&place(text))
 }
 
-static RECENT: Mutex<Recent> =
-    Mutex::new(Recent { trees: BTreeMap::new(), order: VecDeque::new(), kept: VecDeque::new() });
+static RECENT: Mutex<Recent> = Mutex::new(Recent {
+    trees: BTreeMap::new(),
+    order: VecDeque::new(),
+    kept: VecDeque::new(),
+    kept_bytes: 0,
+});
 
 fn recent() -> MutexGuard<'static, Recent> {
     RECENT.lock().unwrap_or_else(PoisonError::into_inner)
@@ -104,7 +108,9 @@ struct Recent {
     trees: BTreeMap<Place, (Bytes, Known)>,
     /// The latest text comes last.
     order: VecDeque<Place>,
-    kept: VecDeque<Arc<Value>>,
+    /// With the size of its text, and since when.
+    kept: VecDeque<(Arc<Value>, usize, Instant)>,
+    kept_bytes: usize,
 }
 
 fn place(text: &Bytes) -> Place {
@@ -125,13 +131,21 @@ impl Recent {
         self.order.push_back(place);
         self.trees.entry(place).or_insert_with(|| (text.clone(), Known::default())).1.clone()
     }
+}
 
-    fn keep(&mut self, tree: Arc<Value>) {
-        self.kept.push_back(tree);
-        if self.kept.len() > KEPT_MAX {
-            self.kept.pop_front();
-        }
+fn keep(tree: &Arc<Value>, size_bytes: usize) {
+    let (now, mut recent, mut dropped) = (Instant::now(), recent(), Vec::new());
+    while let Some(&(_, oldest_bytes, since)) = recent.kept.front()
+        && (recent.kept_bytes + size_bytes > KEPT_BYTES_MAX
+            || recent.kept.len() >= KNOWN_MAX
+            || now - since > KEPT_TIME_MAX)
+    {
+        recent.kept_bytes -= oldest_bytes;
+        dropped.extend(recent.kept.pop_front());
     }
+    recent.kept.push_back((tree.clone(), size_bytes, now));
+    recent.kept_bytes += size_bytes;
+    drop(recent); // before the trees, which takes longer
 }
 
 #[cfg(test)]
@@ -165,6 +179,6 @@ mod tests {
         assert_eq!(*texts[0].tree(), json!({"a": 0}));
         let recent = recent();
         assert!(recent.trees.len() <= KNOWN_MAX && recent.trees.len() == recent.order.len());
-        assert!(recent.kept.len() <= KEPT_MAX);
+        assert!(recent.kept.len() <= KNOWN_MAX);
     }
 }

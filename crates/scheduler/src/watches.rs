@@ -48,6 +48,9 @@ pub(crate) const SOURCES: [(Source, &str, &str, &str); 18] = [
     (Source::Pods, "", "v1", "pods"),
 ];
 
+/// Each event that waits holds two decoded objects.
+const BUFFER: usize = 64;
+
 /// Selects pods that still use resources.
 pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
@@ -67,7 +70,7 @@ impl Watches {
     pub(crate) fn start(client: &Client, ended: &CancellationToken) -> Watches {
         let start = |(source, group, version, plural): (Source, &str, &str, &str)| {
             let field_selector = if source == Source::Pods { UNFINISHED.to_owned() } else { String::new() };
-            let options = InformerOptions { field_selector, ..InformerOptions::default() };
+            let options = InformerOptions { field_selector, buffer: BUFFER, ..InformerOptions::default() };
             let informer = Informer::start(client.api(group, version, plural), options, ended.clone());
             Watch { source, informer, synced: matches!(source, Source::Devices(_)) }
         };

@@ -4,6 +4,7 @@
 //! twice. Pure: no clock, no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::sync::{Arc, Weak};
 
 use apimachinery::meta;
@@ -18,11 +19,21 @@ type Key = Box<str>;
 #[derive(Debug)]
 struct Known {
     text: ObjectText,
+    /// The resource version, if it is a number.
+    version: Option<NonZeroU64>,
     /// As it was delivered; the receiver may still have it.
     tree: Weak<Value>,
 }
 
 impl Known {
+    /// Numeric versions of an object increase. Other versions can only be compared for equality.
+    fn is_before(&self, version: &str) -> bool {
+        match (self.version, version.parse::<u64>()) {
+            (Some(own), Ok(other)) => own.get() < other,
+            _ => self.text.resource_version() != version,
+        }
+    }
+
     fn tree(self) -> Arc<Value> {
         self.tree.upgrade().unwrap_or_else(|| self.text.tree())
     }
@@ -51,13 +62,12 @@ impl State {
         if let Some(seen) = &mut self.seen {
             seen.insert(key.clone());
         }
-        let old = self.objects.get(&key);
-        if old
-            .is_some_and(|old| !is_newer(meta::of(&object).resource_version(), &old.text.resource_version()))
-        {
+        let version = meta::of(&object).resource_version();
+        if self.objects.get(&key).is_some_and(|old| !old.is_before(version)) {
             return Vec::new();
         }
-        let known = Known { text: text.clone(), tree: Arc::downgrade(&object) };
+        let known =
+            Known { text: text.clone(), version: version.parse().ok(), tree: Arc::downgrade(&object) };
         let old = self.objects.insert(key, known).map(Known::tree);
         match old {
             // deleted and created again while no watch was open
@@ -94,14 +104,6 @@ impl State {
 fn key_of(object: &Value) -> Key {
     let meta = meta::of(object);
     format!("{}/{}", meta.namespace(), meta.name()).into()
-}
-
-/// Numeric versions of an object increase. Other versions can only be compared for equality.
-fn is_newer(new: &str, old: &str) -> bool {
-    match (new.parse::<u64>(), old.parse::<u64>()) {
-        (Ok(new), Ok(old)) => new > old,
-        _ => new != old,
-    }
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ impl Executor {
                 // An object that exists already shows only that the cache is behind.
                 self.report(
                     report.filter(|_| !result.as_ref().is_err_and(Error::is_already_exists)),
-                    &result,
+                    result.as_ref(),
                 );
                 match result {
                     Ok(created) => {
@@ -154,20 +154,20 @@ impl Executor {
                     propagation_policy: if in_foreground { "Foreground" } else { "Background" }.to_owned(),
                     ..DeleteOptions::default()
                 };
-                let api = kind.api_in(&self.access.client, meta.namespace());
+                let api = kind.api_in(&self.access.client, meta.namespace()).brief();
                 match api.delete(meta.name(), &options).await {
                     // It was being deleted already.
                     Ok(left) if meta::of(&left).resource_version() == meta.resource_version() => {
                         return Ok(ActionResult::default());
                     }
-                    Ok(_) => self.report(report, &Ok((*object).clone())),
+                    Ok(_) => self.report(report, Ok(&object)),
                     // A webhook may refuse with the same codes, and then no watch would ever report a deletion.
                     Err(error)
                         if (error.is_not_found() || error.is_conflict())
                             && self.is_gone(kind, &object).await => {}
                     Err(error) => {
                         let failure = failed(Verb::Delete, &error);
-                        self.report(report, &Err(error));
+                        self.report(report, Err(&error));
                         return Err(failure);
                     }
                 }
@@ -195,7 +195,7 @@ impl Executor {
 
     async fn update(&self, kind: Kind, part: Part, object: &Value) -> Result<ActionResult, Failure> {
         let meta = meta::of(object);
-        let api = kind.api_in(&self.access.client, meta.namespace());
+        let api = kind.api_in(&self.access.client, meta.namespace()).brief();
         // With the resource version, a patch fails on a changed object as an update does.
         let mut patch = json!({"metadata": {"uid": meta.uid(), "resourceVersion": meta.resource_version()}});
         let written = match part {
@@ -227,7 +227,7 @@ impl Executor {
     }
 
     async fn create(&self, kind: Kind, object: &Value) -> Result<Value, Error> {
-        let api = kind.api(&self.access.client);
+        let api = kind.api(&self.access.client).brief();
         let prefix = meta::of(object).generate_name().to_owned();
         let generates = meta::of(object).name().is_empty() && !prefix.is_empty();
         let mut object = object.clone();
@@ -288,7 +288,7 @@ impl Executor {
         }
     }
 
-    fn report(&self, report: Option<Report>, result: &Result<Value, Error>) {
+    fn report(&self, report: Option<Report>, result: Result<&Value, &Error>) {
         let Some(Report { regarding, done, failed }) = report else { return };
         let (kind, (reason, text), filling) = match result {
             Ok(object) => (EventType::Normal, done, meta::of(object).name().to_owned()),
