@@ -37,11 +37,13 @@ pub(crate) async fn run(
         }
         let segments = storage.log.wal().metrics().segments;
         let log_size_bytes = segments.saturating_mul(cluster.config.wal_segment_size_bytes);
-        let keep = cluster.config.snapshot_count.max(1);
-        let keep = if log_size_bytes > LOG_SIZE_BYTES_MAX {
-            keep.min(cluster.config.log_entries_min.max(1))
-        } else {
-            keep
+        let all = cluster.config.snapshot_count.max(1);
+        let few = all.min(cluster.config.log_entries_min.max(1));
+        // Purges when `step` entries can go, not for every entry.
+        let (keep, step) = match log_size_bytes > LOG_SIZE_BYTES_MAX {
+            true => (few, few / 10),
+            false if is_alone(&cluster.raft) => (few, all / 10),
+            false => (all, all / 10),
         };
         let purged_next = next_index(storage.log.purged().as_ref());
         let mut wanted = storage.state.durable_next().saturating_sub(keep);
@@ -53,8 +55,7 @@ pub(crate) async fn run(
         if planted::is(Bug::PurgeAheadOfState) {
             wanted = storage.state.applied_next().saturating_sub(1);
         }
-        // Purges when a tenth of the kept entries can go, not for every entry.
-        if wanted <= purged_next + keep / 10 {
+        if wanted <= purged_next + step {
             continue;
         }
         if !advance_snapshot(&cluster.raft, wanted - 1).await {
@@ -67,6 +68,11 @@ pub(crate) async fn run(
         // etcd's text, here and below; its tools and tests expect it.
         tracing::info!("compact-index" = wanted - 1, "compacted Raft logs");
     }
+}
+
+/// Then no follower can need old entries.
+fn is_alone(raft: &Raft) -> bool {
+    raft.metrics().borrow_watched().membership_config.membership().nodes().count() == 1
 }
 
 /// The first entry that a receiver of a snapshot still needs.
