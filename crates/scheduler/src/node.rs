@@ -15,6 +15,7 @@ use crate::labels::{Labels, labels_of};
 use crate::lazy_object::LazyObject;
 use crate::pod::{Pod, PodUid};
 use crate::resources::Resources;
+use crate::spread::{HOSTNAME, ZONE};
 
 /// Position of a node in the cluster's table; it stays the same as long as the node exists.
 pub(crate) type NodeId = usize;
@@ -26,6 +27,9 @@ pub(crate) struct Node {
     /// False if pods refer to the node but it has no Node object.
     pub(crate) exists: bool,
     pub(crate) labels: Arc<Labels>,
+    /// The values of the two labels by which nearly every pod is spread.
+    hostname: Option<Arc<str>>,
+    zone: Option<Arc<str>>,
     pub(crate) taints: Arc<[Taint]>,
     pub(crate) unschedulable: bool,
     pub(crate) allocatable: Arc<Resources>,
@@ -83,6 +87,8 @@ impl Node {
             .flat_map(|image| image.names().iter().map(move |name| (name.to_owned(), image.size_bytes())));
         self.name = node.metadata().name().into();
         self.exists = true;
+        [self.hostname, self.zone] =
+            [HOSTNAME, ZONE].map(|key| labels.get(key).map(|value| Arc::from(&**value)));
         self.labels = Arc::new(labels);
         self.taints = taints;
         self.unschedulable = unschedulable;
@@ -91,6 +97,15 @@ impl Node {
         self.features = features;
         self.object = Arc::new(LazyObject::of_text(ObjectText::of(object)));
         change
+    }
+
+    /// The value of the label `topology_key`.
+    pub(crate) fn domain(&self, topology_key: &str) -> Option<&str> {
+        match topology_key {
+            HOSTNAME => self.hostname.as_deref(),
+            ZONE => self.zone.as_deref(),
+            key => self.labels.get(key).map(String::as_str),
+        }
     }
 
     /// Clears what came from the deleted Node object. Its pods may still exist.

@@ -124,10 +124,10 @@ impl State<'_> {
             let pods = self.pods_by_node(constraint);
             let mut domains: HashMap<String, i64> = HashMap::new();
             for node in nodes.iter().filter(|node| self.includes(constraint, node)) {
-                let Some(value) = node.labels.get(&constraint.topology_key) else { continue };
+                let Some(value) = node.domain(&constraint.topology_key) else { continue };
                 match domains.get_mut(value) {
                     Some(count) => *count += pods[node.id],
-                    None => drop(domains.insert(value.clone(), pods[node.id])),
+                    None => drop(domains.insert(value.to_owned(), pods[node.id])),
                 }
             }
             let mut counted = Counted { constraint: constraint.clone(), domains, least: 0 };
@@ -158,7 +158,7 @@ impl State<'_> {
 }
 
 fn has_all_keys(node: &Node, constraints: &[SpreadConstraint]) -> bool {
-    constraints.iter().all(|constraint| node.labels.contains_key(&constraint.topology_key))
+    constraints.iter().all(|constraint| node.domain(&constraint.topology_key).is_some())
 }
 
 impl Counted {
@@ -181,7 +181,7 @@ impl<'a> CycleState<'a> for State<'a> {
 
     fn filter(&self, node: &Node) -> Result<(), Rejection> {
         for counted in &self.hard {
-            let Some(value) = node.labels.get(&counted.constraint.topology_key) else {
+            let Some(value) = node.domain(&counted.constraint.topology_key) else {
                 return Err(Rejection::unresolvable(
                     "node(s) didn't match pod topology spread constraints (missing required label)",
                 ));
@@ -213,19 +213,19 @@ impl<'a> CycleState<'a> for State<'a> {
         let mut sums: Vec<f64> = vec![0.0; feasible.len()];
         for constraint in &constraints {
             let key = &constraint.topology_key;
-            let values: Vec<Option<&String>> = feasible.iter().map(|node| node.labels.get(key)).collect();
+            let values: Vec<Option<&str>> = feasible.iter().map(|node| node.domain(key)).collect();
             let pods = self.pods_by_node(constraint);
             // A node is a domain of its own, so there is nothing to sum up.
             let per_node = key == HOSTNAME;
             let mut domains: HashMap<&str, i64> = HashMap::new();
             if !per_node {
-                domains.extend(values.iter().map(|value| (value.map_or("", String::as_str), 0)));
+                domains.extend(values.iter().map(|value| (value.unwrap_or(""), 0)));
                 let used = pods.iter().enumerate().filter(|(_, pods)| **pods > 0);
                 let used = used.map(|(id, _)| self.cluster.node_by_id(id));
                 for node in used.filter(|node| node.exists && scored(node) && self.includes(constraint, node))
                 {
                     domains
-                        .get_mut(node.labels.get(key).map_or("", String::as_str))
+                        .get_mut(node.domain(key).unwrap_or(""))
                         .into_iter()
                         .for_each(|count| *count += pods[node.id]);
                 }
@@ -234,8 +234,7 @@ impl<'a> CycleState<'a> for State<'a> {
             let weight = ((size + 2) as f64).ln();
             for ((node, value), sum) in feasible.iter().zip(values).zip(&mut sums) {
                 let Some(value) = value else { continue };
-                let count =
-                    if per_node { pods[node.id] } else { domains.get(&**value).copied().unwrap_or(0) };
+                let count = if per_node { pods[node.id] } else { domains.get(value).copied().unwrap_or(0) };
                 *sum += count as f64 * weight + (constraint.max_skew - 1) as f64;
             }
         }
