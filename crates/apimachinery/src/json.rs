@@ -47,6 +47,16 @@ pub fn decode(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
     Ok((value, reading.strict_errors()))
 }
 
+/// `Value::get`, but faster for the small objects of which kinds consist: hashing the name costs more than a search.
+pub(crate) fn get<'a>(owner: &'a Value, name: &str) -> Option<&'a Value> {
+    const SEARCHED_MAX: usize = 24;
+    let members = owner.as_object()?;
+    match members.len() <= SEARCHED_MAX {
+        true => members.iter().find(|(known, _)| *known == name).map(|(_, value)| value),
+        false => members.get(name),
+    }
+}
+
 /// Equality that looks members up by name only where their order differs. Most objects that are compared are two
 /// versions of one, and a look-up costs more than the comparison of a value.
 pub fn is_same(a: &Value, b: &Value) -> bool {

@@ -39,12 +39,12 @@ impl<'a> Meta<'a> {
     }
 
     fn top(self, field: &str) -> &'a str {
-        self.object.get(field).and_then(Value::as_str).unwrap_or_default()
+        crate::json::get(self.object, field).and_then(Value::as_str).unwrap_or_default()
     }
 
     /// A field of `metadata`, whatever its type.
     pub fn field(self, field: &str) -> Option<&'a Value> {
-        self.object.get("metadata")?.get(field)
+        crate::json::get(crate::json::get(self.object, "metadata")?, field)
     }
 
     pub fn api_version(self) -> &'a str {
@@ -136,8 +136,9 @@ impl<'a> Meta<'a> {
 
     pub fn owner_references(self) -> impl Iterator<Item = OwnerReference<'a>> {
         self.list("ownerReferences").iter().map(|owner| {
-            let text = |field: &str| owner.get(field).and_then(Value::as_str).unwrap_or_default();
-            let flag = |field: &str| owner.get(field).and_then(Value::as_bool).unwrap_or(false);
+            let text =
+                |field: &str| crate::json::get(owner, field).and_then(Value::as_str).unwrap_or_default();
+            let flag = |field: &str| crate::json::get(owner, field).and_then(Value::as_bool).unwrap_or(false);
             OwnerReference {
                 api_version: text("apiVersion"),
                 kind: text("kind"),

@@ -99,7 +99,7 @@ pub(super) fn optional<'a, T: Item<'a>>(owner: &'a Value, name: &str) -> Option<
 
 /// Not generic, so that the lookup is compiled once.
 pub(super) fn member<'a>(owner: &'a Value, name: &str) -> &'a Value {
-    owner.get(name).unwrap_or(&NULL)
+    crate::json::get(owner, name).unwrap_or(&NULL)
 }
 
 pub(super) fn is_of_kind(value: &Value, kind: &Kind) -> bool {
