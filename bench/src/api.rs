@@ -359,6 +359,7 @@ mod tests {
             arguments: &[],
             version: "binnacle 1".to_owned(),
             has_backup: false,
+            flags: Vec::new(),
         };
         let subject = Subject {
             name: "up",

@@ -22,7 +22,8 @@ use crate::machine;
 use crate::process::{Process, command};
 use crate::requests::Load;
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
+/// A member may have to receive gigabytes first.
+const READY_WITHIN: Duration = Duration::from_secs(300);
 const READY_POLL: Duration = Duration::from_millis(20);
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
@@ -37,6 +38,8 @@ pub(crate) struct System {
     pub(crate) version: String,
     /// Whether the members write a continuous backup, to a folder beside their data.
     pub(crate) has_backup: bool,
+    /// In addition to those that every run gives it.
+    pub(crate) flags: Vec<String>,
 }
 
 impl System {
@@ -66,7 +69,14 @@ impl System {
         let Some(version) = text.lines().next().map(str::to_owned) else {
             bail!("{name}: {} {} --version says nothing", program.display(), arguments.join(" "));
         };
-        Ok(System { has_backup: false, name, program: program.to_owned(), arguments, version })
+        Ok(System {
+            has_backup: false,
+            flags: Vec::new(),
+            name,
+            program: program.to_owned(),
+            arguments,
+            version,
+        })
     }
 }
 
@@ -138,7 +148,7 @@ impl Cluster {
                 "--initial-cluster-token=bench".to_owned(),
             ];
             let backup = system.has_backup.then(|| format!("--backup-to={}", home.join("backup").display()));
-            let flags = flags.into_iter().chain(backup);
+            let flags = flags.into_iter().chain(backup).chain(system.flags.clone());
             let launch = Launch {
                 program: system.program.clone(),
                 arguments: system.arguments.iter().map(|word| (*word).to_owned()).chain(flags).collect(),

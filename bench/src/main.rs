@@ -4,12 +4,14 @@
 //! run starts is killed and every directory that it makes is removed when it ends, also by an error or a signal.
 
 mod api;
+mod churn;
 mod cluster;
 mod generator;
 mod growth;
 mod histogram;
 mod history;
 mod http2;
+mod large;
 mod load;
 mod machine;
 mod maintenance;
@@ -53,6 +55,10 @@ enum Command {
     Scheduling(scheduling::Options),
     /// A whole control plane under Deployments and Services: start, rest, rolling update, crash, deletion
     Workloads(workloads::Options),
+    /// A store with ten million keys: memory, compaction, a new member, a start after a crash
+    Large(large::Options),
+    /// A store and a control plane under a steady load for an hour; fails if memory or disk keep growing
+    Churn(churn::Options),
 }
 
 fn main() -> ExitCode {
@@ -81,6 +87,8 @@ async fn run_until_signal(cli: Cli) -> anyhow::Result<()> {
             Command::Api(options) => api::run(options).await,
             Command::Scheduling(options) => scheduling::run(options).await,
             Command::Workloads(options) => workloads::run(options).await,
+            Command::Large(options) => large::run(options).await,
+            Command::Churn(options) => churn::run(options).await,
         }
     };
     tokio::select! {

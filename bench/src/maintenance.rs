@@ -4,8 +4,8 @@
 //! system starts with empty directories, runs alone, and does the same work in the same order. After work that failed,
 //! the run goes on with the next system, and then ends with an error.
 
-mod puts;
-mod work;
+pub(crate) mod puts;
+pub(crate) mod work;
 
 use std::path::{Path, PathBuf};
 

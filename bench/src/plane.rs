@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, System, free_addresses};
 use crate::machine;
 use crate::process::{Process, command};
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_WITHIN: Duration = Duration::from_secs(180);
 const READY_POLL: Duration = Duration::from_millis(2);
 const TOKEN: &str = "bench-token";
 
@@ -214,7 +214,7 @@ fn start_all(system: &System, nodes: usize, home: &Path) -> anyhow::Result<(Proc
     let addresses = free_addresses(3)?;
     let mut command = command(&system.program);
     command.arg("up").arg("--dir").arg(home.join("data")).args(["--status-page", "off"]);
-    command.arg(format!("--nodes={nodes}"));
+    command.arg(format!("--nodes={nodes}")).args(&system.flags);
     for (flag, address) in ["--api", "--store", "--peer"].iter().zip(&addresses) {
         command.arg(format!("{flag}={address}"));
     }

@@ -3,7 +3,7 @@
 //! CPU time and memory are those of all processes of the control plane. Ours include the simulated nodes; for
 //! Kubernetes these run in a process that is not counted. Not here: the requests (workloads/load.rs).
 
-mod load;
+pub(crate) mod load;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -30,16 +30,8 @@ pub(crate) struct Options {
     /// Numbers of nodes, each with a control plane of its own
     #[arg(long, value_delimiter = ',', default_value = "1000")]
     nodes: Vec<usize>,
-    #[arg(long, default_value_t = 30)]
-    pods_per_node: usize,
-    /// Pods of each Deployment
-    #[arg(long, default_value_t = 150)]
-    replicas: usize,
-    /// Services [default: one for every other Deployment]
-    #[arg(long)]
-    services: Option<usize>,
-    #[arg(long, default_value_t = 50)]
-    namespaces: usize,
+    #[command(flatten)]
+    size: Size,
     /// Rolling updates, each of another tenth of the Deployments. Many show whether memory and disk stay level
     #[arg(long, default_value_t = 1)]
     rollouts: usize,
@@ -60,6 +52,26 @@ pub(crate) struct Options {
     svg: Option<PathBuf>,
 }
 
+#[derive(Args)]
+pub(crate) struct Size {
+    #[arg(long, default_value_t = Size::default().pods_per_node)]
+    pods_per_node: usize,
+    /// Pods of each Deployment
+    #[arg(long, default_value_t = Size::default().replicas)]
+    replicas: usize,
+    /// Services [default: one for every other Deployment]
+    #[arg(long)]
+    services: Option<usize>,
+    #[arg(long, default_value_t = Size::default().namespaces)]
+    namespaces: usize,
+}
+
+impl Default for Size {
+    fn default() -> Size {
+        Size { pods_per_node: 30, replicas: 150, services: None, namespaces: 50 }
+    }
+}
+
 /// One control plane under one load.
 struct Run {
     plane: Plane,
@@ -76,8 +88,11 @@ struct Cost {
 
 #[expect(clippy::print_stdout, reason = "the command's answer")]
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let fills_a_deployment = |nodes: &usize| nodes * options.pods_per_node >= options.replicas;
-    ensure!(options.replicas > 0 && options.namespaces > 0, "--replicas and --namespaces: numbers from 1 on");
+    let fills_a_deployment = |nodes: &usize| nodes * options.size.pods_per_node >= options.size.replicas;
+    ensure!(
+        options.size.replicas > 0 && options.size.namespaces > 0,
+        "--replicas and --namespaces: numbers from 1 on"
+    );
     ensure!(
         options.nodes.iter().all(fills_a_deployment),
         "--nodes times --pods-per-node is less than --replicas"
@@ -90,7 +105,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     for &nodes in &options.nodes {
         for kubernetes in std::iter::once(None).chain(options.kubernetes.as_deref().map(Some)) {
             let (name, plane) = start(&binnacle, kubernetes, nodes, &data).await?;
-            let run = Run { load: Load::new(connect(&plane)?, &options, nodes), plane };
+            let run = Run { load: Load::new(connect(&plane)?, &options.size, nodes), plane };
             println!("\n{name}: {nodes} nodes, {}\n", run.load);
             println!(
                 "| phase | s | CPU s | CPU ms per object | RSS MiB | peak | disk MiB | p99 of a write beside it, ms |"
@@ -101,8 +116,10 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         }
     }
     if let Some(path) = &options.svg {
-        let note =
-            format!("{} x {}, {} pods a node", machine.processors, machine.processor, options.pods_per_node);
+        let note = format!(
+            "{} x {}, {} pods a node",
+            machine.processors, machine.processor, options.size.pods_per_node
+        );
         std::fs::write(path, plot::svg("What a pod of a Deployment costs", &[note], "", &panels(&costs)))
             .with_context(|| format!("writing {}", path.display()))?;
     }
@@ -129,7 +146,7 @@ async fn start(
     Ok((name, plane))
 }
 
-fn connect(plane: &Plane) -> anyhow::Result<Client> {
+pub(crate) fn connect(plane: &Plane) -> anyhow::Result<Client> {
     Ok(Client::new(Transport::connect(plane.endpoint.clone())?, "bench"))
 }
 
@@ -178,21 +195,9 @@ impl Run {
         name: &str,
         work: impl Future<Output = anyhow::Result<usize>>,
     ) -> anyhow::Result<Duration> {
-        let (began, cpu_before, mut waits) = (Instant::now(), self.plane.cpu_time()?, Vec::new());
-        let probe = async {
-            loop {
-                let sent = Instant::now();
-                self.load.write_beside().await?;
-                waits.push(sent.elapsed());
-                self.plane.check_running()?;
-                tokio::time::sleep(PROBE_INTERVAL).await;
-            }
-        };
-        let objects = tokio::select! {
-            objects = work => objects,
-            failed = probe => failed,
-        };
-        let objects = objects.with_context(|| name.to_owned())?;
+        let (began, cpu_before) = (Instant::now(), self.plane.cpu_time()?);
+        let (objects, waits) =
+            beside_writes(&self.load, &mut self.plane, work).await.with_context(|| name.to_owned())?;
         let (took_s, cpu) = (began.elapsed().as_secs_f64(), self.plane.cpu_time()? - cpu_before);
         let cpu_s = cpu.as_secs_f64();
         let each =
@@ -200,12 +205,38 @@ impl Run {
         let [resident, peak, disk] =
             [self.plane.resident_bytes()?, self.plane.peak_bytes()?, self.plane.disk_bytes()]
                 .map(|bytes| bytes >> 20);
-        waits.sort_unstable();
-        let p99 =
-            waits.get(waits.len() * 99 / 100).map_or(String::new(), |wait| wait.as_millis().to_string());
+        let p99 = p99_ms(waits);
         println!("| {name} | {took_s:.1} | {cpu_s:.1} | {each} | {resident} | {peak} | {disk} | {p99} |");
         Ok(cpu)
     }
+}
+
+/// Does `work`, and changes an object again and again meanwhile. Also returns how long each change took.
+pub(crate) async fn beside_writes<T>(
+    load: &Load,
+    plane: &mut Plane,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<(T, Vec<Duration>)> {
+    let mut waits = Vec::new();
+    let probe = async {
+        loop {
+            let sent = Instant::now();
+            load.write_beside().await?;
+            waits.push(sent.elapsed());
+            plane.check_running()?;
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        failed = probe => failed,
+    };
+    Ok((result?, waits))
+}
+
+pub(crate) fn p99_ms(mut waits: Vec<Duration>) -> String {
+    waits.sort_unstable();
+    waits.get(waits.len() * 99 / 100).map_or(String::new(), |wait| wait.as_millis().to_string())
 }
 
 fn panels(costs: &[Cost]) -> [Panel; 2] {

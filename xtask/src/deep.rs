@@ -104,6 +104,11 @@ const SUITES: &[Suite] = &[
                      --seconds 4 --rounds 1 --preload 2000"#,
     },
     Suite {
+        name: "churn",
+        about: "memory and disk of a store and of a control plane stay level under a steady load",
+        script: "target/debug/bench churn --minutes 12 --rate 300 --nodes 10",
+    },
+    Suite {
         name: "packages",
         about: "the Debian package, the tar archive and the container image",
         script: "tests/clients/dist.sh target/debug/binnacle target/debug/xtask",

@@ -132,7 +132,7 @@ async fn write(members: &[SocketAddr], changes: u64, keys: u64) -> anyhow::Resul
 }
 
 /// Sends so many requests, and waits for the answers.
-async fn call(
+pub(crate) async fn call(
     members: &[SocketAddr],
     load: Load,
     keys: Keys,
@@ -154,7 +154,8 @@ async fn call(
     Ok(())
 }
 
-async fn compact(cluster: &Cluster) -> anyhow::Result<()> {
+/// Returns when all old revisions are removed.
+pub(crate) async fn compact(cluster: &Cluster) -> anyhow::Result<()> {
     let mut client = cluster.clients()?.into_iter().next().context("there is a member")?;
     let status = client.maintenance.status(StatusRequest {}).await?.into_inner();
     let revision = status.header.context("a status without a header")?.revision;
@@ -178,7 +179,7 @@ async fn download(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// A member that does not lead, so that its end causes no election.
-async fn a_follower(cluster: &Cluster) -> anyhow::Result<usize> {
+pub(crate) async fn a_follower(cluster: &Cluster) -> anyhow::Result<usize> {
     for (index, mut client) in cluster.clients()?.into_iter().enumerate() {
         let status = client.maintenance.status(StatusRequest {}).await?.into_inner();
         if status.header.is_some_and(|header| header.member_id != status.leader) {

@@ -8,7 +8,7 @@ use http::Method;
 use kubeclient::{Api, Client, DeleteOptions, ListOptions, Patch, Value};
 use serde_json::json;
 
-use super::Options;
+use super::Size;
 use crate::scheduling::each;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,9 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STALLED_AFTER: Duration = Duration::from_secs(180);
 
 #[derive(Clone)]
-pub(super) struct Load {
-    pub(super) client: Client,
-    pub(super) nodes: usize,
+pub(crate) struct Load {
+    pub(crate) client: Client,
+    pub(crate) nodes: usize,
     deployments: usize,
     replicas: usize,
     services: usize,
@@ -36,24 +36,24 @@ impl fmt::Display for Load {
 }
 
 impl Load {
-    pub(super) fn new(client: Client, options: &Options, nodes: usize) -> Load {
-        let deployments = nodes * options.pods_per_node / options.replicas;
-        let services = options.services.unwrap_or(deployments / 2);
-        let namespaces = options.namespaces.min(deployments);
-        Load { client, nodes, deployments, replicas: options.replicas, services, namespaces }
+    pub(crate) fn new(client: Client, size: &Size, nodes: usize) -> Load {
+        let deployments = nodes * size.pods_per_node / size.replicas;
+        let services = size.services.unwrap_or(deployments / 2);
+        let namespaces = size.namespaces;
+        Load { client, nodes, deployments, replicas: size.replicas, services, namespaces }
     }
 
-    pub(super) fn pods(&self) -> usize {
+    pub(crate) fn pods(&self) -> usize {
         self.deployments * self.replicas
     }
 
-    pub(super) async fn wait_for_nodes(&self) -> anyhow::Result<usize> {
+    pub(crate) async fn wait_for_nodes(&self) -> anyhow::Result<usize> {
         until_none("nodes are missing", async || Ok(self.nodes.saturating_sub(self.count("nodes").await?)))
             .await?;
         Ok(self.nodes)
     }
 
-    pub(super) async fn create(&self) -> anyhow::Result<usize> {
+    pub(crate) async fn create(&self) -> anyhow::Result<usize> {
         let namespaces = self.client.api("", "v1", "namespaces");
         let named = |number| json!({"metadata": {"name": self.namespace(number)}});
         each(self.namespaces, |number| create(namespaces.clone(), named(number))).await?;
@@ -71,7 +71,7 @@ impl Load {
     }
 
     /// Gives every tenth Deployment a new image.
-    pub(super) async fn roll(&self, round: usize) -> anyhow::Result<usize> {
+    pub(crate) async fn roll(&self, round: usize) -> anyhow::Result<usize> {
         let container = json!({"name": "main", "image": format!("registry.example/app:{}", round + 2)});
         let patch = Patch::Strategic(json!({"spec": {"template": {"spec": {"containers": [container]}}}}));
         let chosen = (round % self.deployments.min(10)..self.deployments).step_by(10);
@@ -82,7 +82,7 @@ impl Load {
         Ok(chosen.count() * self.replicas)
     }
 
-    pub(super) async fn delete(&self) -> anyhow::Result<usize> {
+    pub(crate) async fn delete(&self) -> anyhow::Result<usize> {
         let namespaces = self.client.api("", "v1", "namespaces");
         let others = self.count("namespaces").await? - self.namespaces;
         for number in 0..self.namespaces {
@@ -94,7 +94,7 @@ impl Load {
     }
 
     /// Creates CRDs, twenty in each group.
-    pub(super) async fn define(&self, count: usize) -> anyhow::Result<usize> {
+    pub(crate) async fn define(&self, count: usize) -> anyhow::Result<usize> {
         let api = self.client.api("apiextensions.k8s.io", "v1", "customresourcedefinitions");
         each(count, |number| create(api.clone(), definition(number))).await?;
         let waiting = async || {
@@ -109,7 +109,7 @@ impl Load {
         Ok(count)
     }
 
-    pub(super) async fn write_beside(&self) -> anyhow::Result<()> {
+    pub(crate) async fn write_beside(&self) -> anyhow::Result<()> {
         let patch = json!({"metadata": {"annotations": {"at": format!("{:?}", Instant::now())}}});
         match self.client.api("", "v1", "namespaces").patch("default", &Patch::Merge(patch)).await {
             // kube-apiserver is ready before it has this namespace.
@@ -119,7 +119,7 @@ impl Load {
     }
 
     /// By the API server's metrics.
-    pub(super) async fn created_pods(&self) -> anyhow::Result<f64> {
+    pub(crate) async fn created_pods(&self) -> anyhow::Result<f64> {
         let metrics = self.client.get_raw("/metrics").await?;
         let parts = ["apiserver_request_total{", "code=\"201\"", ",resource=\"pods\"", "subresource=\"\""];
         let metrics = String::from_utf8_lossy(&metrics);
