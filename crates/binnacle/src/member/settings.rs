@@ -17,6 +17,8 @@ use crate::shell::reachable;
 const AUDIT_ROTATION: apiserver::AuditRotation =
     apiserver::AuditRotation { size_mb_max: 10, age_days_max: 0, backups_max: 5, compress: true };
 
+/// etcd's default of 2 GiB does not hold the largest cluster that Kubernetes supports.
+const QUOTA_BYTES: i64 = 8 << 30;
 const SERVICE_ACCOUNT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// So that machines can join at the same time, and one that has failed to does not block the others.
 const LEARNERS_MAX: usize = 7;
@@ -103,6 +105,10 @@ impl Plan {
             client_tls: tls.clone(),
             peer_tls: tls,
             learners_max: given.learners_max.max(LEARNERS_MAX),
+            quota_backend_bytes: match given.quota_backend_bytes {
+                0 => QUOTA_BYTES,
+                given => given,
+            },
             fsync: self.is_durable && given.fsync,
             allowed_hosts: self.server_names.iter().cloned().chain(machine_name()).collect(),
             // The store has no users, and holds every Secret.
