@@ -29,6 +29,11 @@ pub trait Controller: Send + Sync {
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan;
 
+    /// Whether `plan` remembers nothing, so that the engine may drop a plan and ask for it again later.
+    fn is_stateless(&self) -> bool {
+        false
+    }
+
     /// Whether it needs `observe` and `take_keys`. The engine then watches the metadata of all served resources.
     fn watches_all_resources(&self) -> bool {
         false
@@ -60,6 +65,10 @@ pub struct Stateless {
 }
 
 impl Controller for Stateless {
+    fn is_stateless(&self) -> bool {
+        true
+    }
+
     fn name(&self) -> &'static str {
         self.name
     }

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use self::execute::{Executor, LARGE_PLANS_MAX, Outcome, REQUESTS_MAX};
+use self::execute::{Executor, Outcome, REQUESTS_AT_ONCE, REQUESTS_MAX};
 use self::failures::{FailureLog, catch_panic, panicked};
 use self::informers::{Event, Informers, Source, Wake};
 use self::queue::{Queue, Task};
@@ -58,12 +58,7 @@ pub fn run(
     let all_resources = controllers.iter().any(|controller| controller.watches_all_resources());
     let informers = Informers::new(client, &kinds, all_resources, term.ended().clone());
     let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
-    let executor = |access| Executor {
-        access,
-        term: term.clone(),
-        permits: permits.clone(),
-        large_plans: Arc::new(Semaphore::new(LARGE_PLANS_MAX)),
-    };
+    let executor = |access| Executor { access, term: term.clone(), permits: permits.clone() };
     let engine = Engine {
         queue: Queue::new(controllers.len()),
         executors: accesses.into_iter().map(executor).collect(),
@@ -265,6 +260,11 @@ impl Engine {
             }
             if plan.actions.is_empty() {
                 self.queue.rest(task);
+                continue;
+            }
+            let is_large = plan.actions.len() > REQUESTS_AT_ONCE;
+            if is_large && self.controllers[task.controller].is_stateless() && !self.queue.admit_large(&task)
+            {
                 continue;
             }
             let controller = self.controllers[task.controller].name();

@@ -23,12 +23,9 @@ use crate::plan::{Access, Action, After, Event, Failure, Part, Precondition, Rep
 
 /// Limit of concurrent requests of one plan. The creation of objects starts with one request and doubles the number, so
 /// that an invalid template causes few errors.
-const REQUESTS_AT_ONCE: usize = 16;
+pub(super) const REQUESTS_AT_ONCE: usize = 16;
 /// Limit of concurrent requests of all plans.
 pub(super) const REQUESTS_MAX: usize = 48;
-/// So many plans with more actions than `REQUESTS_AT_ONCE` run at a time. They use all requests, and more would only
-/// make each take longer, during which other controllers plan again and again for its pods.
-pub(super) const LARGE_PLANS_MAX: usize = REQUESTS_MAX / REQUESTS_AT_ONCE;
 /// Attempts to create an object, after name conflicts or lost responses.
 const TRIES_MAX: u32 = 40;
 const TRY_PAUSE: Duration = Duration::from_millis(250);
@@ -43,8 +40,6 @@ pub(super) struct Executor {
     pub(super) term: Term,
     /// One permit per request, because the API server refuses too many at once, including renewals of the Lease.
     pub(super) permits: Arc<Semaphore>,
-    /// Of this controller.
-    pub(super) large_plans: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -69,8 +64,6 @@ struct ActionResult {
 
 impl Executor {
     pub(super) async fn execute(self, actions: Vec<Action>) -> Outcome {
-        let _turn =
-            if actions.len() > REQUESTS_AT_ONCE { self.large_plans.acquire().await.ok() } else { None };
         let mut outcome = Outcome::default();
         let mut actions = actions.into_iter().peekable();
         while let Some(first) = actions.next() {

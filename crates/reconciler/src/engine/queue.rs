@@ -5,14 +5,19 @@
 //! pause increases. A key also pauses after a plan that has read much (pace.rs). Pure; callers pass the time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use super::pace::Pace;
 use crate::cache::PendingWrite;
 use crate::object::Key;
 use crate::plan::Failure;
 
-/// Limit of concurrently executed plans per controller.
-const RUNNING_MAX: usize = 16;
+/// Limit of concurrently executed plans per controller. The few controllers of a small engine get more each.
+const RUNNING_MAX: RangeInclusive<usize> = 16..=48;
+const RUNNING_SHARED: usize = 240;
+/// So many large plans of a controller use all requests. More would only make each take longer, during which other
+/// controllers plan again and again for its pods.
+const LARGE_RUNNING_MAX: usize = 3;
 /// While this many keys of a controller wait for the watches to bring their writes, it gets no more plans. So writers
 /// slow down when readers lag.
 const WAITING_MAX: usize = 256;
@@ -37,6 +42,8 @@ enum State {
     Running,
     /// Waits until the caches contain the writes of the last plan.
     Waiting,
+    /// Its plan was large, and is made again when fewer large ones run.
+    Deferred,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +51,8 @@ struct Item {
     state: State,
     /// A change arrived during the execution of the plan.
     changed: bool,
+    /// The plan that runs is a large one.
+    is_large: bool,
     due_ms: Option<u64>,
     /// The writes of a failed plan.
     waits: Vec<PendingWrite>,
@@ -60,6 +69,9 @@ pub(super) struct Queue {
     items: HashMap<Task, Item>,
     ready: Vec<VecDeque<Key>>,
     running: Vec<usize>,
+    running_max: usize,
+    large_running: Vec<usize>,
+    deferred: Vec<VecDeque<Key>>,
     timers: BTreeSet<(u64, Task)>,
     /// By controller: keys with their writes that have not arrived.
     waiting: Vec<BTreeMap<Key, Vec<PendingWrite>>>,
@@ -77,6 +89,10 @@ impl Queue {
             items: HashMap::new(),
             ready: (0..controllers).map(|_| VecDeque::new()).collect(),
             running: vec![0; controllers],
+            running_max: (RUNNING_SHARED / controllers.max(1))
+                .clamp(*RUNNING_MAX.start(), *RUNNING_MAX.end()),
+            large_running: vec![0; controllers],
+            deferred: vec![VecDeque::new(); controllers],
             timers: BTreeSet::new(),
             waiting: vec![BTreeMap::new(); controllers],
             pausing: BTreeSet::new(),
@@ -99,7 +115,7 @@ impl Queue {
                 self.ready[task.controller].push_back(task.key);
             }
             State::Running => item.changed = true,
-            State::Ready | State::Waiting => {}
+            State::Ready | State::Waiting | State::Deferred => {}
         }
     }
 
@@ -139,14 +155,17 @@ impl Queue {
     pub(super) fn next(&mut self, may_run: impl Fn(usize) -> bool) -> Option<(Task, Option<Failure>)> {
         for step in 0..self.ready.len() {
             let controller = (self.turn + step) % self.ready.len();
-            if self.ready[controller].is_empty()
-                || self.running[controller] >= RUNNING_MAX
+            let is_due =
+                self.large_running[controller] < LARGE_RUNNING_MAX && !self.deferred[controller].is_empty();
+            let keys = if is_due { &mut self.deferred[controller] } else { &mut self.ready[controller] };
+            if keys.is_empty()
+                || self.running[controller] >= self.running_max
                 || self.waiting[controller].len() >= WAITING_MAX
                 || !may_run(controller)
             {
                 continue;
             }
-            let key = self.ready[controller].pop_front()?;
+            let key = keys.pop_front()?;
             self.turn = controller + 1;
             let task = Task { controller, key };
             let item = self.items.entry(task.clone()).or_default();
@@ -163,6 +182,21 @@ impl Queue {
         if let Some(item) = self.items.get_mut(task) {
             item.pauses_until_ms = self.pace.next_plan_ms(reads, now_ms);
         }
+    }
+
+    /// Call this before a large plan is executed. If it returns `false`, drop the plan: the key comes again later, and
+    /// meanwhile keeps no other waiting.
+    pub(super) fn admit_large(&mut self, task: &Task) -> bool {
+        if self.large_running[task.controller] < LARGE_RUNNING_MAX {
+            self.large_running[task.controller] += 1;
+            self.items.entry(task.clone()).or_default().is_large = true;
+            return true;
+        }
+        if let Some(item) = self.finish(task) {
+            item.state = State::Deferred;
+            self.deferred[task.controller].push_back(task.key.clone());
+        }
+        false
     }
 
     /// Call this if the plan was empty.
@@ -252,6 +286,7 @@ impl Queue {
     fn finish(&mut self, task: &Task) -> Option<&mut Item> {
         let item = self.items.get_mut(task).filter(|item| item.state == State::Running)?;
         self.running[task.controller] -= 1;
+        self.large_running[task.controller] -= usize::from(std::mem::take(&mut item.is_large));
         item.state = State::Idle;
         Some(item)
     }
@@ -392,6 +427,26 @@ mod tests {
         assert_eq!(plans, WAITING_MAX);
         queue.release(|_| true);
         assert_ne!(next(&mut queue), "-");
+    }
+
+    #[test]
+    fn keys_with_large_plans_wait_in_order_and_let_others_pass() {
+        let mut queue = Queue::new(1);
+        for number in 0..100 {
+            let large = task(0, &format!("large{number}-"));
+            queue.add(large.clone());
+            next(&mut queue);
+            assert_eq!(queue.admit_large(&large), number < LARGE_RUNNING_MAX);
+        }
+        queue.add(task(0, "large9-"));
+        queue.add(task(0, "small"));
+        assert_eq!([next(&mut queue), next(&mut queue)], ["small0", "-"]);
+        queue.done(task(0, "large0-"), Vec::new(), false, 0);
+        assert_eq!(next(&mut queue), "large3-0");
+        queue.rest(task(0, "large3-"));
+        assert_eq!(next(&mut queue), "large4-0", "the one before needs nothing any more");
+        assert!(queue.admit_large(&task(0, "large4-")));
+        assert_eq!(next(&mut queue), "-");
     }
 
     #[test]
