@@ -107,7 +107,7 @@ impl RecordsToRead<'_> {
     }
 
     fn rest(&mut self, range: &KeyRange, from: Option<&[u8]>) {
-        for (_, history) in self.store.space.index.rest(range, from).take(self.keys_left) {
+        for history in self.store.space.index.rest(range, from).take(self.keys_left) {
             self.keys_left -= 1;
             let latest = history.latest();
             if latest.is_live() && self.store.is_on_disk(latest.revision) {

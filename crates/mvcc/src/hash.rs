@@ -125,11 +125,13 @@ impl Store {
             Liveness::Known(is_alive) => return Some(*is_alive),
             Liveness::SoughtFrom(key) => KeyRange::From(key.clone()),
         };
-        for (looked, (key, history)) in self.space.index.range(&from).enumerate() {
+        let (mut keys, mut looked) = (self.space.index.range(&from), 0);
+        while let Some(history) = keys.next() {
             if looked == keys_max {
-                cursor.life = Liveness::SoughtFrom(Bytes::copy_from_slice(key));
+                cursor.life = Liveness::SoughtFrom(Bytes::copy_from_slice(keys.key()));
                 return None;
             }
+            looked += 1;
             if history.at(revision).is_some_and(|state| state.is_live()) {
                 cursor.life = Liveness::Known(true);
                 return Some(true);

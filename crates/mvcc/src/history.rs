@@ -182,7 +182,7 @@ impl KeySpace {
     fn named(&self, range: &KeyRange, from: i64, end: &mut i64) -> Option<Vec<Revision>> {
         let mut named: Vec<Revision> = Vec::new();
         let mut upto = *end;
-        for (count, (_, history)) in self.index.range(range).enumerate() {
+        for (count, history) in self.index.range(range).enumerate() {
             if count == NAMED_KEYS_MAX {
                 return None;
             }

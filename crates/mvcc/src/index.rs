@@ -12,21 +12,25 @@
 //! ```
 //!
 //! Invariants: a key's states ascend by revision; states vanish from the front only; a key without states is not in the
-//! index. A key costs about 100 bytes: the latest state lies in the tree itself, older ones in one box that most keys
-//! do not have. Not here: values (record.rs), when to compact (compaction.rs).
+//! index. Keys lie in small sorted blocks (index/block.rs), where a key of Kubernetes costs about 45 bytes and each older
+//! state 20. Not here: values (record.rs), when to compact (compaction.rs).
 
+mod block;
 mod load;
+mod states;
 
 pub(crate) use load::Batch;
 
 use crate::keys::{KeyRange, Revision};
-use std::collections::VecDeque;
-use std::collections::btree_map::{BTreeMap, Entry};
-use std::ops::Bound;
+use block::{Block, KEYS_MAX, Keys, Packer};
+use states::States;
+use std::collections::btree_map::{self, BTreeMap};
+use std::iter::Peekable;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Memory of a key in addition to its bytes: its entry in a node of the tree, which may be half empty.
+/// What the quota counts for a key in addition to its bytes, and for each older state. Both are more than the index
+/// needs; members of all releases count the same.
 const KEY_MEMORY_BYTES: u64 = 128;
-/// Memory of each older state, with its share of the spare capacity.
 const STATE_MEMORY_BYTES: u64 = 48;
 
 /// The result of one change of a key.
@@ -46,158 +50,220 @@ impl State {
     }
 }
 
-/// `State` without padding.
+/// The states of a key that compaction has kept; at least one.
 #[derive(Clone, Copy)]
-struct Packed {
-    main: i64,
-    create_revision: i64,
-    version: i64,
-    sub: u32,
-    size_bytes: u32,
+pub(crate) struct History<'a> {
+    states: &'a States,
+    start: usize,
+    end: usize,
 }
 
-impl Packed {
-    fn pack(state: State) -> Packed {
-        let State { revision, create_revision, version, size_bytes } = state;
-        let sub = u32::try_from(revision.sub).expect("one write changes fewer keys than memory has bytes");
-        Packed { main: revision.main, create_revision, version, sub, size_bytes }
+impl History<'_> {
+    #[inline]
+    pub(crate) fn latest(self) -> State {
+        self.states.get(self.end - 1).0
     }
 
-    fn unpack(self) -> State {
-        State {
-            revision: Revision::new(self.main, i64::from(self.sub)),
-            create_revision: self.create_revision,
-            version: self.version,
-            size_bytes: self.size_bytes,
-        }
-    }
-}
-
-/// The states of a key that compaction has kept.
-pub(crate) struct History {
-    latest: Packed,
     /// Checksum of the latest record, needed to remove it from the hash of the live state.
-    checksum: u32,
-    #[allow(clippy::box_collection, reason = "8 bytes instead of 32 for the many keys without older states")]
-    older: Option<Box<VecDeque<Packed>>>,
-}
-
-impl History {
-    pub(crate) fn new(state: State, checksum: u32) -> History {
-        History { latest: Packed::pack(state), checksum, older: None }
-    }
-
-    pub(crate) fn latest(&self) -> State {
-        self.latest.unpack()
-    }
-
-    pub(crate) fn checksum(&self) -> u32 {
-        self.checksum
-    }
-
-    pub(crate) fn push(&mut self, state: State, checksum: u32) {
-        debug_assert!(self.latest().revision < state.revision);
-        // Space for one state, because most keys have at most one older state before a compaction.
-        self.older.get_or_insert_with(|| Box::new(VecDeque::with_capacity(1))).push_back(self.latest);
-        self.latest = Packed::pack(state);
-        self.checksum = checksum;
+    pub(crate) fn checksum(self) -> u32 {
+        self.states.get(self.end - 1).1
     }
 
     /// The newest state at or before `main`, which may be a deletion.
-    pub(crate) fn at(&self, main: i64) -> Option<State> {
-        if self.latest.main <= main {
-            return Some(self.latest());
-        }
-        let older = self.older.as_ref()?;
-        let after = older.partition_point(|state| state.main <= main);
-        after.checked_sub(1).and_then(|at| older.get(at)).map(|state| state.unpack())
+    #[inline(always)]
+    pub(crate) fn at(self, main: i64) -> Option<State> {
+        let is_latest = self.states.main(self.end - 1) <= main;
+        let end = if is_latest { self.end } else { self.first_that(|own| own > main) };
+        (end > self.start).then(|| self.states.get(end - 1).0)
     }
 
     /// Revisions of the states from `from` to before `end`, ascending.
-    pub(crate) fn revisions(&self, from: i64, end: i64) -> impl Iterator<Item = Revision> {
-        let older = self
-            .older
-            .iter()
-            .flat_map(move |older| older.range(older.partition_point(|state| state.main < from)..));
-        let states = older.chain([&self.latest]).map(|state| state.unpack().revision);
-        states.skip_while(move |state| state.main < from).take_while(move |state| state.main < end)
+    pub(crate) fn revisions(self, from: i64, end: i64) -> impl Iterator<Item = Revision> {
+        let states = self.states_from(self.first_that(|own| own >= from) - self.start);
+        states.map(|(state, _)| state.revision).take_while(move |revision| revision.main < end)
     }
 
-    /// Whether no compaction can remove anything here.
-    fn is_settled(&self) -> bool {
-        self.older.is_none() && self.latest().is_live()
+    pub(crate) fn len(self) -> usize {
+        self.end - self.start
+    }
+
+    /// The states after the `skipped` oldest, with the checksums of their records.
+    pub(crate) fn states_from(self, skipped: usize) -> impl ExactSizeIterator<Item = (State, u32)> {
+        (self.start + skipped..self.end).map(move |at| self.states.get(at))
+    }
+
+    /// The position of the first state whose main revision is late enough, or the end.
+    fn first_that(self, is_late: impl Fn(i64) -> bool) -> usize {
+        let (mut low, mut high) = (self.start, self.end);
+        while low < high {
+            let middle = low.midpoint(high);
+            if is_late(self.states.main(middle)) { high = middle } else { low = middle + 1 }
+        }
+        low
+    }
+
+    /// The oldest states, as far as they are unreachable after a compaction at `revision`.
+    fn unreachable(self, revision: i64) -> impl Iterator<Item = State> {
+        (self.start..self.end).map_while(move |at| {
+            let state = self.states.get(at).0;
+            let replaced_at = (at + 1 < self.end).then(|| self.states.main(at + 1));
+            is_unreachable(state, replaced_at, revision).then_some(state)
+        })
     }
 }
 
-#[derive(Default)]
+/// The histories of a range's keys in order, those of deleted keys included.
+pub(crate) struct Cursor<'a> {
+    block: &'a Block,
+    keys: Keys<'a>,
+    /// The positions in the block that are left.
+    positions: std::ops::Range<usize>,
+    later_blocks: Peekable<btree_map::Range<'a, Box<[u8]>, Box<Block>>>,
+    end: Option<&'a [u8]>,
+}
+
+impl Cursor<'_> {
+    /// The key of the history that `next` has returned last. Keys are only decoded for callers that ask.
+    pub(crate) fn key(&mut self) -> &[u8] {
+        self.keys.at(self.positions.start - 1)
+    }
+
+    /// Where the range ends in the current block.
+    fn end_position(&mut self) -> usize {
+        match self.end {
+            Some(end) if self.later_blocks.peek().is_none() => self.block.find(end).position,
+            Some(_) | None => self.block.len(),
+        }
+    }
+
+    fn next_block(&mut self) -> Option<()> {
+        self.block = self.later_blocks.next()?.1;
+        self.keys.restart(self.block);
+        self.positions = 0..self.end_position();
+        Some(())
+    }
+}
+
+impl<'a> Iterator for Cursor<'a> {
+    type Item = History<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<History<'a>> {
+        loop {
+            match self.positions.next() {
+                Some(position) => return Some(self.block.history(position)),
+                None => self.next_block()?,
+            }
+        }
+    }
+}
+
 pub(crate) struct Index {
-    keys: BTreeMap<Box<[u8]>, History>,
+    /// Each block by its bound: the least key that belongs into it. The first bound is the empty key, and only that
+    /// block can be empty.
+    blocks: BTreeMap<Box<[u8]>, Box<Block>>,
+    counts: Counts,
+}
+
+#[derive(Default)]
+struct Counts {
+    keys: u64,
     keys_size_bytes: u64,
     states: u64,
 }
 
+const FIRST_BOUND: &str = "no key is less than the first bound";
+
+impl Default for Index {
+    fn default() -> Index {
+        Index { blocks: BTreeMap::from([Default::default()]), counts: Counts::default() }
+    }
+}
+
 impl Index {
+    /// What the quota counts.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let keys = self.keys.len() as u64;
-        keys * KEY_MEMORY_BYTES + self.keys_size_bytes + (self.states - keys) * STATE_MEMORY_BYTES
+        let Counts { keys, keys_size_bytes, states } = self.counts;
+        keys * KEY_MEMORY_BYTES + keys_size_bytes + (states - keys) * STATE_MEMORY_BYTES
     }
 
-    /// Counts a state that was added through `entry` or `get_mut`, and its key if that is new.
-    pub(crate) fn added(&mut self, new_key: Option<&[u8]>) {
-        self.states += 1;
-        self.keys_size_bytes += new_key.map_or(0, |key| key.len() as u64);
+    /// The block to which the key belongs, with its bound.
+    fn block(&self, key: &[u8]) -> (&[u8], &Block) {
+        let mut before = self.blocks.range::<[u8], _>((Unbounded, Included(key)));
+        before.next_back().map(|(bound, block)| (&**bound, &**block)).expect(FIRST_BOUND)
     }
 
-    /// Keys with states, deleted ones included.
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&History> {
-        self.keys.get(key)
-    }
-
-    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
-        self.keys.get_mut(key)
-    }
-
-    /// One search, whether the key is known or new.
-    pub(crate) fn entry(&mut self, key: &[u8]) -> Entry<'_, Box<[u8]>, History> {
-        self.keys.entry(key.into())
-    }
-
-    #[cfg(test)]
-    pub(crate) fn insert(&mut self, key: &[u8], history: History) {
-        self.added(Some(key));
-        self.states += history.older.as_ref().map_or(0, |older| older.len() as u64);
-        self.keys.insert(key.into(), history);
+    pub(crate) fn get(&self, key: &[u8]) -> Option<History<'_>> {
+        let (_, block) = self.block(key);
+        let place = block.find(key);
+        place.is_found.then(|| block.history(place.position))
     }
 
     /// The latest state of a key that is not deleted.
     pub(crate) fn live(&self, key: &[u8]) -> Option<State> {
-        self.keys.get(key).map(History::latest).filter(State::is_live)
+        self.get(key).map(History::latest).filter(State::is_live)
     }
 
-    /// Keys of the range in order, deleted ones included.
-    pub(crate) fn range(&self, range: &KeyRange) -> impl Iterator<Item = (&[u8], &History)> {
+    /// Shows `next` the key's history, and adds the later state that it returns with the checksum of its record.
+    pub(crate) fn push(
+        &mut self,
+        key: &[u8],
+        next: impl FnOnce(Option<History<'_>>) -> Option<(State, u32)>,
+    ) {
+        let mut before = self.blocks.range_mut::<[u8], _>((Unbounded, Included(key)));
+        let (bound, block) = before.next_back().expect(FIRST_BOUND);
+        let place = block.find(key);
+        let history = place.is_found.then(|| block.history(place.position));
+        let Some((state, checksum)) = next(history) else { return };
+        debug_assert!(history.is_none_or(|history| history.latest().revision < state.revision));
+        self.counts.states += 1;
+        if !place.is_found {
+            self.counts.keys += 1;
+            self.counts.keys_size_bytes += key.len() as u64;
+        }
+        if !place.is_found && block.has_long_history() {
+            // The new key gets the whole gap on its side of the long history, for further new keys.
+            let mut bound = block.keys().at(0).to_vec();
+            let mut other = Box::<Block>::default();
+            other.push(&other.find(key), key, state, checksum);
+            match place.position {
+                0 => std::mem::swap(block, &mut other),
+                _ => bound.push(0),
+            }
+            self.blocks.insert(bound.into(), other);
+            return;
+        }
+        block.push(&place, key, state, checksum);
+        if block.is_overfull() {
+            let mut packer = Packer::new(bound.clone());
+            packer.push_block(block);
+            self.blocks.extend(packer.finish());
+        }
+    }
+
+    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> Cursor<'a> {
         self.rest(range, None)
     }
 
     /// Like `range`, from a key of the range on.
-    pub(crate) fn rest(
-        &self,
-        range: &KeyRange,
-        from: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&[u8], &History)> {
+    pub(crate) fn rest<'a>(&'a self, range: &'a KeyRange, from: Option<&'a [u8]>) -> Cursor<'a> {
         let start = from.unwrap_or(range.start());
-        let end = match range {
-            KeyRange::Key(_) => Bound::Included(start),
-            // A range whose end is before its start would cause a panic; an empty span contains nothing.
-            KeyRange::Span { end, .. } => Bound::Excluded(start.max(&end[..])),
-            KeyRange::From(_) => Bound::Unbounded,
+        let (_, block) = self.block(start);
+        let place = block.find(start);
+        let later = |end| self.blocks.range::<[u8], _>((Excluded(start), end));
+        let (later_blocks, end) = match range {
+            KeyRange::Span { end, .. } if start < &end[..] => (later(Excluded(&end[..])), Some(&end[..])),
+            KeyRange::Span { .. } => (Default::default(), Some(start)),
+            KeyRange::Key(_) => (Default::default(), None),
+            KeyRange::From(_) => (later(Unbounded), None),
         };
-        self.keys.range::<[u8], _>((Bound::Included(start), end)).map(|(key, history)| (&**key, history))
+        let (keys, later_blocks) = (block.keys_from(&place, start), later_blocks.peekable());
+        let mut cursor = Cursor { block, keys, positions: place.position..0, later_blocks, end };
+        cursor.positions.end = match range {
+            KeyRange::Key(_) => place.position + usize::from(place.is_found),
+            KeyRange::Span { .. } | KeyRange::From(_) => cursor.end_position(),
+        };
+        cursor
     }
 
     /// Removes states that are unreachable after a compaction at `revision`, from the first key at or after `from`,
@@ -210,79 +276,66 @@ impl Index {
         work_max: usize,
         mut dropped: impl FnMut(State),
     ) -> Option<Box<[u8]>> {
-        let mut work = 0;
-        let mut gone = Vec::new();
-        let mut next = None;
-        let mut dropped = |state| {
-            self.states -= 1;
-            dropped(state);
-        };
-        for (key, history) in self.keys.range_mut::<[u8], _>((Bound::Included(from), Bound::Unbounded)) {
-            if work >= work_max {
-                next = Some(key.clone());
-                break;
-            }
-            work += 1;
-            if history.is_settled() {
-                continue;
-            }
-            match compact_key(history, revision, work_max - work + 1, &mut dropped) {
-                Compacted::Some(states) => work += states,
-                Compacted::All => gone.push(key.clone()),
-                Compacted::Unfinished => {
-                    next = Some(key.clone());
+        let (first, block) = self.block(from);
+        let (first, mut start) = (first.to_vec(), block.find(from).position);
+        let (mut work, mut next, mut shrunk) = (0, None, Vec::new());
+        for (bound, block) in self.blocks.range_mut::<[u8], _>((Included(&first[..]), Unbounded)) {
+            let (mut counts, mut keys) = ([0; KEYS_MAX], block.keys());
+            let states_before = self.counts.states;
+            for (position, count) in counts[..block.len()].iter_mut().enumerate().skip(start) {
+                let history = block.history(position);
+                let allowed = work_max.saturating_sub(work);
+                for state in history.unreachable(revision).take(allowed) {
+                    dropped(state);
+                    *count += 1;
+                }
+                work += 1 + *count;
+                self.counts.states -= *count as u64;
+                if *count == history.len() {
+                    self.counts.keys -= 1;
+                    self.counts.keys_size_bytes -= keys.at(position).len() as u64;
+                }
+                if *count == allowed {
+                    next = Some(keys.at(position).into());
                     break;
                 }
             }
-        }
-        for key in gone {
-            self.keys_size_bytes -= key.len() as u64;
-            self.keys.remove(&key);
-        }
-        next
-    }
-}
-
-enum Compacted {
-    Some(usize),
-    /// No state of the key is left.
-    All,
-    /// Stopped at the limit.
-    Unfinished,
-}
-
-fn compact_key(
-    history: &mut History,
-    revision: i64,
-    states_max: usize,
-    dropped: &mut impl FnMut(State),
-) -> Compacted {
-    let latest = history.latest();
-    let mut states = 0;
-    if let Some(older) = &mut history.older {
-        while let Some(state) = older.front().copied() {
-            let replaced_at = older.get(1).map_or(latest.revision.main, |next| next.main);
-            if !is_unreachable(state.unpack(), Some(replaced_at), revision) {
+            start = 0;
+            if self.counts.states < states_before {
+                block.remove_oldest(&counts);
+                shrunk.push(bound.clone());
+            }
+            if next.is_some() {
                 break;
             }
-            if states == states_max {
-                return Compacted::Unfinished;
-            }
-            older.pop_front();
-            dropped(state.unpack());
-            states += 1;
         }
-        if older.is_empty() {
-            history.older = None;
-        } else if older.capacity() > 4 * older.len() {
-            older.shrink_to_fit();
+        shrunk.iter().for_each(|bound| self.merge_around(bound));
+        next
+    }
+
+    /// Merges the block of this key with its neighbours, as far as they fit together.
+    fn merge_around(&mut self, key: &[u8]) {
+        self.merge_with_previous(&self.block(key).0.to_vec());
+        if let Some((next, _)) = self.blocks.range::<[u8], _>((Excluded(key), Unbounded)).next() {
+            self.merge_with_previous(&next.clone());
         }
     }
-    if history.older.is_none() && is_unreachable(latest, None, revision) {
-        dropped(latest);
-        return Compacted::All;
+
+    fn merge_with_previous(&mut self, bound: &[u8]) {
+        let mut blocks = self.blocks.range::<[u8], _>((Unbounded, Included(bound))).rev();
+        let (Some((_, block)), Some((previous_bound, previous))) = (blocks.next(), blocks.next()) else {
+            return;
+        };
+        if block.len() == 0 {
+            self.blocks.remove(bound);
+        } else if previous.can_merge(block) {
+            let mut packer = Packer::new(previous_bound.clone());
+            packer.push_block(previous);
+            packer.push_block(block);
+            self.blocks.remove(bound);
+            self.blocks.extend(packer.finish());
+        }
     }
-    Compacted::Some(states)
 }
 
 /// A state is unreachable if a later one at or below the revision has replaced it. A deletion is also unreachable if it
@@ -293,75 +346,4 @@ pub(crate) fn is_unreachable(state: State, replaced_at: Option<i64>, compact_rev
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn state(main: i64, create_revision: i64, version: i64) -> State {
-        State { revision: Revision::new(main, 0), create_revision, version, size_bytes: 1 }
-    }
-
-    /// The key of the module's worked example.
-    fn example() -> Index {
-        let mut index = Index::default();
-        let mut history = History::new(state(2, 2, 1), 0);
-        history.push(state(3, 2, 2), 0);
-        history.push(state(4, 0, 0), 0);
-        history.push(state(5, 5, 1), 0);
-        index.insert(b"a", history);
-        index
-    }
-
-    fn compact(index: &mut Index, revision: i64, work_max: usize) -> Vec<i64> {
-        let mut dropped = Vec::new();
-        let mut from: Box<[u8]> = Box::default();
-        while let Some(next) =
-            index.compact(revision, &from, work_max, |state| dropped.push(state.revision.main))
-        {
-            from = next;
-        }
-        dropped
-    }
-
-    #[test]
-    fn old_states_are_found_as_in_the_worked_example() {
-        let index = example();
-        let history = index.get(b"a").unwrap();
-        let mains = [1, 2, 3, 4, 5, 9].map(|main| history.at(main).map(|state| state.revision.main));
-        assert_eq!(mains, [None, Some(2), Some(3), Some(4), Some(5), Some(5)]);
-        assert!(!history.at(4).unwrap().is_live());
-    }
-
-    #[test]
-    fn compaction_drops_states_as_in_the_worked_example() {
-        for (revision, dropped) in
-            [(2, vec![]), (3, vec![2]), (4, vec![2, 3]), (5, vec![2, 3, 4]), (9, vec![2, 3, 4])]
-        {
-            for work_max in [1, 2, 100] {
-                assert_eq!(
-                    compact(&mut example(), revision, work_max),
-                    dropped,
-                    "at {revision} by {work_max}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn a_deleted_key_leaves_the_index_after_its_deletion_was_compacted() {
-        let mut index = Index::default();
-        let mut history = History::new(state(2, 2, 1), 0);
-        history.push(state(3, 0, 0), 0);
-        index.insert(b"a", history);
-        assert_eq!(compact(&mut index, 3, 10), vec![2]);
-        assert_eq!(index.len(), 1);
-        assert_eq!(compact(&mut index, 4, 10), vec![3]);
-        assert_eq!(index.len(), 0);
-    }
-
-    #[test]
-    fn a_range_with_its_end_before_its_start_is_empty() {
-        let index = example();
-        let range = KeyRange::from_wire("z".into(), "a".into());
-        assert_eq!(index.range(&range).count(), 0);
-    }
-}
+mod tests;

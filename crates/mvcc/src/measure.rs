@@ -62,25 +62,26 @@ impl Store {
         let limit = query.rows_max();
         let sort = query.sort.filter(|sort| *sort != (SortTarget::Key, SortOrder::Ascend));
         let (from, mut slice) = (measuring.resume.take(), self.slice());
-        for (key, history) in self.space.index.rest(&query.range, from.as_deref()) {
+        let mut keys = self.space.index.rest(&query.range, from.as_deref());
+        while let Some(history) = keys.next() {
             if sort.is_none() && measuring.rows == limit {
                 break;
             }
             if !slice.key() {
-                measuring.resume = Some(Bytes::copy_from_slice(key));
+                measuring.resume = Some(Bytes::copy_from_slice(keys.key()));
                 return None;
             }
             let found = history.at(at).filter(State::is_live).filter(|state| passes(query, state));
             let Some(record_bytes) = found.map(|state| state.size_bytes as usize) else { continue };
             measuring.rows += 1;
             measuring.answered.add(if query.keys_only {
-                HEADER_SIZE_BYTES + key.len()
+                HEADER_SIZE_BYTES + keys.key().len()
             } else {
                 record_bytes
             });
             match sort {
                 Some((SortTarget::Value, _)) => measuring.sorted.add(SORTED_ROW_BYTES + record_bytes),
-                Some(_) => measuring.sorted.add(SORTED_ROW_BYTES + key.len()),
+                Some(_) => measuring.sorted.add(SORTED_ROW_BYTES + keys.key().len()),
                 None => {}
             }
         }

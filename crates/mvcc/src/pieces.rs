@@ -280,9 +280,10 @@ impl KeySpace {
             taking.piece.keys_only = false;
         }
         let keys_only = taking.piece.keys_only;
-        for (key, history) in self.index.range(rest) {
+        let mut keys = self.index.range(rest);
+        while let Some(history) = keys.next() {
             if taking.is_full() || taking.piece.examined >= PIECE_KEYS_MAX {
-                cursor.phase = Phase::Look(starting_at(rest, Bytes::copy_from_slice(key)));
+                cursor.phase = Phase::Look(starting_at(rest, Bytes::copy_from_slice(keys.key())));
                 return Ok(());
             }
             taking.piece.examined += 1;
@@ -295,9 +296,9 @@ impl KeySpace {
             match &mut cursor.found {
                 Found::InOrder if cursor.query.limit > 0 && cursor.passed > cursor.query.limit => {}
                 Found::InOrder | Found::Pairs(_) => {
-                    taking.push(self.find(leases, keys_only, key, state)?, Some(&state));
+                    taking.push(self.find(leases, keys_only, keys.key(), state)?, Some(&state));
                 }
-                Found::States(states) => states.push_back((Bytes::copy_from_slice(key), state)),
+                Found::States(states) => states.push_back((Bytes::copy_from_slice(keys.key()), state)),
             }
         }
         cursor.phase = match cursor.found {

@@ -62,14 +62,17 @@ impl KeySpace {
             (false, true) => limit,
             (false, false) => usize::MAX,
         };
+        // Otherwise the records have them.
+        let needs_keys = query.keys_only || query.sort.is_some();
         let mut count = 0;
-        let mut found: Vec<(&[u8], State)> = Vec::new();
-        for (key, history) in self.index.range(&query.range) {
+        let mut found: Vec<(Vec<u8>, State)> = Vec::new();
+        let mut keys = self.index.range(&query.range);
+        while let Some(history) = keys.next() {
             work.keys(1)?;
             let Some(state) = history.at(at).filter(State::is_live) else { continue };
             count += 1;
             if found.len() < collect_max && passes(query, &state) {
-                found.push((key, state));
+                found.push((if needs_keys { keys.key().to_vec() } else { Vec::new() }, state));
             }
         }
         let revision = self.revision;
@@ -103,7 +106,7 @@ impl KeySpace {
         records: &dyn Records,
         leases: &Leases,
         keys_only: bool,
-        found: &[(&[u8], State)],
+        found: &[(Vec<u8>, State)],
         work: &mut Work,
     ) -> Result<Vec<KeyValue>, RangeError> {
         let mut kvs = Vec::new();

@@ -7,15 +7,14 @@
 
 mod compaction;
 
-use crate::index::{Batch, History, Index, State, is_unreachable};
+use crate::index::{Batch, Index, State, is_unreachable};
 use crate::keys::{KeyValue, Revision};
 use crate::recent::Recent;
-use crate::record::{self, PutState, Record};
+use crate::record::{self, Encoded, PutState, Record};
 use crate::rows::{Records, RecordsError, noted};
 use crate::unflushed::Unflushed;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::collections::btree_map::Entry;
 
 pub(crate) struct KeySpace {
     pub(crate) index: Index,
@@ -69,57 +68,48 @@ impl KeySpace {
     /// Puts a key in the current write.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], lease: i64) {
         let revision = self.next_revision();
-        let (new_key, replaced, encoded) = match self.index.entry(key) {
-            Entry::Occupied(mut known) => {
-                let history = known.get_mut();
-                let before = history.latest();
-                let state = next_put(revision, Some(before), lease);
-                let encoded = record::encode_put(revision, key, value, state);
-                let checksum_before = history.checksum();
-                history.push(state_of(revision, state, &encoded.bytes), encoded.checksum);
+        let mut change = None;
+        self.index.push(key, |history| {
+            let before = history.map(|history| (history.latest(), history.checksum()));
+            let put = next_put(revision, before.map(|(state, _)| state), lease);
+            let encoded = record::encode_put(revision, key, value, put);
+            let added = (state_of(revision, put, &encoded.bytes), encoded.checksum);
+            change = Some((before.filter(|(state, _)| state.is_live()), encoded));
+            Some(added)
+        });
+        let (replaced, encoded) = change.expect("the index calls back for every key");
+        match replaced {
+            Some((before, checksum)) => {
                 self.sizes.replaced(before, revision.main);
-                if before.is_live() {
-                    self.live_hash = self.live_hash.wrapping_sub(mix(before.revision, checksum_before));
-                } else {
-                    self.live_keys += 1;
-                }
-                (None, Some(before).filter(State::is_live), encoded)
+                self.live_hash = self.live_hash.wrapping_sub(mix(before.revision, checksum));
             }
-            Entry::Vacant(place) => {
-                let state = next_put(revision, None, lease);
-                let encoded = record::encode_put(revision, key, value, state);
-                let history = History::new(state_of(revision, state, &encoded.bytes), encoded.checksum);
-                place.insert(history);
-                self.live_keys += 1;
-                (Some(key), None, encoded)
-            }
-        };
-        self.index.added(new_key);
+            None => self.live_keys += 1,
+        }
         self.live_hash = self.live_hash.wrapping_add(mix(revision, encoded.checksum));
         self.sizes.added(encoded.bytes.len());
         self.sizes.put_bytes += (key.len() + value.len()) as u64;
-        self.record_change(revision, encoded.bytes, replaced);
+        self.record_change(revision, encoded.bytes, replaced.map(|(state, _)| state));
     }
 
     /// Deletes a key in the current write; returns `false` if there is nothing to delete.
     pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
         let revision = self.next_revision();
-        let Some(history) = self.index.get_mut(key) else { return false };
-        let before = history.latest();
-        if !before.is_live() {
-            return false;
-        }
-        let encoded = record::encode_delete(revision, key);
-        let tombstone =
-            State { revision, create_revision: 0, version: 0, size_bytes: encoded.bytes.len() as u32 };
-        self.live_hash = self.live_hash.wrapping_sub(mix(before.revision, history.checksum()));
-        history.push(tombstone, encoded.checksum);
-        self.index.added(None);
+        let mut change = None;
+        self.index.push(key, |history| {
+            let history = history.filter(|history| history.latest().is_live())?;
+            let Encoded { bytes, checksum } = record::encode_delete(revision, key);
+            let tombstone =
+                State { revision, create_revision: 0, version: 0, size_bytes: bytes.len() as u32 };
+            change = Some((history.latest(), history.checksum(), tombstone, bytes));
+            Some((tombstone, checksum))
+        });
+        let Some((before, checksum, tombstone, bytes)) = change else { return false };
+        self.live_hash = self.live_hash.wrapping_sub(mix(before.revision, checksum));
         self.live_keys -= 1;
-        self.sizes.added(encoded.bytes.len());
+        self.sizes.added(bytes.len());
         self.sizes.replaced(before, revision.main);
         self.sizes.deleted(tombstone);
-        self.record_change(revision, encoded.bytes, Some(before));
+        self.record_change(revision, bytes, Some(before));
         true
     }
 
@@ -247,11 +237,9 @@ impl Sizes {
         self.allocated_bytes += size_bytes as u64;
     }
 
-    /// A later state at `main` has replaced `before`. A deletion was already counted when it was created.
+    /// A later state at `main` has replaced `before`, which is no deletion: that is counted when it is created.
     fn replaced(&mut self, before: State, main: i64) {
-        if before.is_live() {
-            self.expires(main, before.size_bytes);
-        }
+        self.expires(main, before.size_bytes);
     }
 
     fn deleted(&mut self, tombstone: State) {

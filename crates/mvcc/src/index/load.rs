@@ -1,15 +1,15 @@
 //! Adds the records of a state file or a snapshot to the index.
 //!
 //! Records come in the order of revisions, the index is in the order of keys. A search for each key would mostly wait
-//! for memory. So the records of a batch are sorted by a few bytes of their keys, and the tree is built again from its
-//! old entries and the new ones in one pass. The nodes of such a tree are full, so it takes less memory, too.
+//! for memory. So the records of a batch are sorted by a few bytes of their keys, and added in that order.
 //! Not here: reading records (restore.rs).
 
-use super::{History, Index, Packed, State};
-use std::collections::btree_map::BTreeMap;
-use std::ops::Bound;
+use super::block::shared_len;
+use super::{Index, State};
 
 const BATCH_SIZE_MIN: usize = 1 << 16;
+/// Such a batch takes about 150 MB.
+const BATCH_SIZE_MAX: usize = 1 << 20;
 
 /// Records that are not in the index yet, in the order of revisions.
 #[derive(Default)]
@@ -23,14 +23,14 @@ struct Record {
     key_start: usize,
     key_len: u32,
     checksum: u32,
-    state: Packed,
+    state: State,
 }
 
 impl Batch {
-    /// How many records to add together after `before` others. A batch costs one pass through the index, so the cost of
-    /// a record stays the same if batches grow with the index.
+    /// How many records to add together after `before` others. Batches grow with the index, so that several records
+    /// of a batch go into each block.
     pub(crate) fn size_after(before: usize) -> usize {
-        BATCH_SIZE_MIN.max(before / 4)
+        (before / 4).clamp(BATCH_SIZE_MIN, BATCH_SIZE_MAX)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -39,18 +39,13 @@ impl Batch {
 
     pub(crate) fn push(&mut self, key: &[u8], state: State, checksum: u32) {
         let key_len = u32::try_from(key.len()).expect("a record is shorter than 4 GiB");
-        self.records.push(Record {
-            key_start: self.keys.len(),
-            key_len,
-            checksum,
-            state: Packed::pack(state),
-        });
+        self.records.push(Record { key_start: self.keys.len(), key_len, checksum, state });
         self.keys.extend_from_slice(key);
     }
 
     /// Each record's state and checksum.
     pub(crate) fn states(&self) -> impl Iterator<Item = (State, u32)> {
-        self.records.iter().map(|record| (record.state.unpack(), record.checksum))
+        self.records.iter().map(|record| (record.state, record.checksum))
     }
 
     /// The records in the order of keys, those of a key in the order of revisions.
@@ -65,9 +60,7 @@ impl Batch {
             for record in &mut *group {
                 record.part = part(&record.key[same..]);
             }
-            group.sort_unstable_by_key(|Sorted { part, record, .. }| {
-                (*part, record.state.main, record.state.sub)
-            });
+            group.sort_unstable_by_key(|Sorted { part, record, .. }| (*part, record.state.revision));
             for equal in group.chunk_by_mut(|one, other| one.part == other.part) {
                 if equal.len() > 1 && equal[0].part & 0xff == GOES_ON {
                     unsorted.push((same + PART_LEN, equal));
@@ -104,11 +97,7 @@ fn shared_prefix_len(known: usize, group: &[Sorted<'_>]) -> usize {
     let Some(first) = group.first() else { return known };
     let mut shared = &first.key[known..];
     for record in group {
-        let key = &record.key[known..];
-        if !key.starts_with(shared) {
-            let len = shared.iter().zip(key).take_while(|(one, other)| one == other).count();
-            shared = &shared[..len];
-        }
+        shared = &shared[..shared_len(shared, &record.key[known..])];
     }
     known + shared.len()
 }
@@ -117,37 +106,23 @@ impl Index {
     /// Adds states that are later than all known ones. Calls `replaced` with each state that a later one replaces, its
     /// checksum, and the later one.
     pub(crate) fn load(&mut self, batch: &Batch, mut replaced: impl FnMut(State, u32, State)) {
-        let sorted = batch.sorted();
-        let Some(first) = sorted.first() else { return };
-        let mut known =
-            self.keys.range_mut::<[u8], _>((Bound::Included(first.key), Bound::Unbounded)).peekable();
-        let mut new: Vec<(Box<[u8]>, History)> = Vec::new();
-        for Sorted { key, record, .. } in sorted {
-            while known.next_if(|(known, _)| ***known < *key).is_some() {}
-            let history = match (new.last_mut(), known.peek_mut()) {
-                (Some((last, history)), _) if **last == *key => history,
-                (_, Some((known, history))) if ***known == *key => history,
-                _ => {
-                    let history = History { latest: record.state, checksum: record.checksum, older: None };
-                    new.push((key.into(), history));
-                    continue;
+        for Sorted { key, record, .. } in batch.sorted() {
+            self.push(key, |history| {
+                if let Some(history) = history {
+                    replaced(history.latest(), history.checksum(), record.state);
                 }
-            };
-            let state = record.state.unpack();
-            replaced(history.latest(), history.checksum(), state);
-            history.push(state, record.checksum);
+                Some((record.state, record.checksum))
+            });
         }
-        self.states += batch.len() as u64;
-        self.keys_size_bytes += new.iter().map(|(key, _)| key.len() as u64).sum::<u64>();
-        self.keys.append(&mut BTreeMap::from_iter(new));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::Revision;
+    use crate::keys::{KeyRange, Revision};
     use proptest::prelude::*;
+    use std::collections::BTreeMap;
 
     /// Keys that share long and short prefixes, are prefixes of each other, and contain zeros.
     fn key() -> impl Strategy<Value = Vec<u8>> {
@@ -173,7 +148,7 @@ mod tests {
             let mut index = Index::default();
             index.load(&batch, |_, _, _| ());
             let mains: Vec<i64> =
-                index.keys[key.as_bytes()].revisions(0, i64::MAX).map(|own| own.main).collect();
+                index.get(key.as_bytes()).unwrap().revisions(0, i64::MAX).map(|own| own.main).collect();
             assert_eq!(mains, (1..=1000).filter(|main| main % 10 != 0).collect::<Vec<_>>(), "{key:?}");
         }
     }
@@ -200,11 +175,12 @@ mod tests {
                     replaced.push((before.revision.main, checksum, next.revision.main));
                 });
             }
-            let loaded: BTreeMap<Vec<u8>, Vec<i64>> = index
-                .keys
-                .iter()
-                .map(|(key, history)| (key.to_vec(), history.revisions(0, i64::MAX).map(|own| own.main).collect()))
-                .collect();
+            let (all, mut loaded) = (KeyRange::From(Default::default()), BTreeMap::new());
+            let mut keys = index.range(&all);
+            while let Some(history) = keys.next() {
+                let mains: Vec<i64> = history.revisions(0, i64::MAX).map(|own| own.main).collect();
+                loaded.insert(keys.key().to_vec(), mains);
+            }
             prop_assert_eq!(loaded, expected);
             replaced.sort_unstable();
             expected_replaced.sort_unstable();

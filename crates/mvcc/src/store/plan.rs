@@ -190,9 +190,10 @@ impl Store {
     ) -> Result<Option<bool>, RangeError> {
         let from = planning.resume.take();
         let mut has_keys = std::mem::take(&mut planning.has_keys);
-        for (key, history) in self.space.index.rest(&compare.range, from.as_deref()) {
+        let mut keys = self.space.index.rest(&compare.range, from.as_deref());
+        while let Some(history) = keys.next() {
             if !slice.key() {
-                (planning.resume, planning.has_keys) = (Some(Bytes::copy_from_slice(key)), has_keys);
+                (planning.resume, planning.has_keys) = (Some(Bytes::copy_from_slice(keys.key())), has_keys);
                 return Ok(None);
             }
             let Some(state) = history.at(planning.revision) else { continue };
@@ -208,7 +209,7 @@ impl Store {
                 CompareTarget::CreateRevision(number) => state.create_revision.cmp(number),
                 CompareTarget::ModRevision(number) => state.revision.main.cmp(number),
                 CompareTarget::Lease(number) if state == history.latest() => {
-                    self.leases.of_key(key).cmp(number)
+                    self.leases.of_key(keys.key()).cmp(number)
                 }
                 CompareTarget::Lease(number) => {
                     slice.record(state.size_bytes as usize);

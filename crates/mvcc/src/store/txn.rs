@@ -129,9 +129,10 @@ impl Store {
             Step::Op(Op::Range(query)) => self.space.check_txn_revision(query.revision)?,
             Step::Op(Op::DeleteRange(delete)) => {
                 let from = resume.take();
-                for (key, history) in self.space.index.rest(&delete.range, from.as_deref()) {
+                let mut cursor = self.space.index.rest(&delete.range, from.as_deref());
+                while let Some(history) = cursor.next() {
                     if !slice.key() {
-                        *resume = Some(Bytes::copy_from_slice(key));
+                        *resume = Some(Bytes::copy_from_slice(cursor.key()));
                         return Ok(false);
                     }
                     work.keys(usize::from(self.space.is_kept(history.latest())))?;
@@ -229,9 +230,10 @@ impl Store {
     ) -> Result<Option<DeleteRangeReply>, RecordsError> {
         let from = deletion.resume.take();
         let mut keys = Vec::new();
-        for (key, history) in self.space.index.rest(&delete.range, from.as_deref()) {
+        let mut cursor = self.space.index.rest(&delete.range, from.as_deref());
+        while let Some(history) = cursor.next() {
             if !slice.key() {
-                deletion.resume = Some(Bytes::copy_from_slice(key));
+                deletion.resume = Some(Bytes::copy_from_slice(cursor.key()));
                 break;
             }
             let state = history.latest();
@@ -243,6 +245,7 @@ impl Store {
                 let kv = self.space.record(records, state.revision)?.kv;
                 deletion.prev_kvs.extend(answers.afford(&kv).then_some(kv));
             }
+            let key = cursor.key();
             slice.record(key.len());
             keys.push(key.to_vec());
         }
