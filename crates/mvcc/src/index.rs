@@ -12,14 +12,15 @@
 //! ```
 //!
 //! Invariants: a key's states ascend by revision; states vanish from the front only; a key without states is not in the
-//! index. Keys lie in small sorted blocks (index/block.rs), where a key of Kubernetes costs about 45 bytes and each older
-//! state 20. Not here: values (record.rs), when to compact (compaction.rs).
+//! index. Keys lie in small sorted blocks (index/block.rs), where a key of Kubernetes costs 30 to 50 bytes and each
+//! older state 20. Not here: values (record.rs), when to compact (compaction.rs).
 
 mod block;
 mod load;
 mod states;
 
-pub(crate) use load::Batch;
+pub(crate) use block::shared_len;
+pub(crate) use load::{Batch, IndexBuilder};
 
 use crate::keys::{KeyRange, Revision};
 use block::{Block, KEYS_MAX, Keys, Packer};
@@ -74,7 +75,7 @@ impl History<'_> {
     pub(crate) fn at(self, main: i64) -> Option<State> {
         let is_latest = self.states.main(self.end - 1) <= main;
         let end = if is_latest { self.end } else { self.first_that(|own| own > main) };
-        (end > self.start).then(|| self.states.get(end - 1).0)
+        if end > self.start { Some(self.states.get(end - 1).0) } else { None }
     }
 
     /// Revisions of the states from `from` to before `end`, ascending.
@@ -147,7 +148,7 @@ impl Cursor<'_> {
 impl<'a> Iterator for Cursor<'a> {
     type Item = History<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<History<'a>> {
         loop {
             match self.positions.next() {
@@ -185,6 +186,10 @@ impl Index {
     pub(crate) fn memory_bytes(&self) -> u64 {
         let Counts { keys, keys_size_bytes, states } = self.counts;
         keys * KEY_MEMORY_BYTES + keys_size_bytes + (states - keys) * STATE_MEMORY_BYTES
+    }
+
+    pub(crate) fn states(&self) -> u64 {
+        self.counts.states
     }
 
     /// The block to which the key belongs, with its bound.
@@ -315,7 +320,8 @@ impl Index {
 
     /// Merges the block of this key with its neighbours, as far as they fit together.
     fn merge_around(&mut self, key: &[u8]) {
-        self.merge_with_previous(&self.block(key).0.to_vec());
+        let bound = self.block(key).0.to_vec();
+        self.merge_with_previous(&bound);
         if let Some((next, _)) = self.blocks.range::<[u8], _>((Excluded(key), Unbounded)).next() {
             self.merge_with_previous(&next.clone());
         }

@@ -62,6 +62,11 @@ impl Leases {
         self.leases.get(&id).into_iter().flat_map(|lease| &lease.keys)
     }
 
+    /// The keys of all leases from this one on, in order, each with its lease.
+    pub(crate) fn keys_from(&self, from: &Bytes) -> impl Iterator<Item = (&Bytes, i64)> {
+        self.of_key.range::<Bytes, _>(from..).map(|(key, id)| (key, *id))
+    }
+
     /// 0 if the key has no lease.
     pub(crate) fn of_key(&self, key: &[u8]) -> i64 {
         if self.of_key.is_empty() {

@@ -78,8 +78,9 @@ pub use reply::{
     AlarmMember, Applied, ApplyError, AuthError, DeleteRangeReply, EventsError, HashKv, LeaseGrantReply,
     LeaseTime, LeaseView, OpReply, PutReply, RangeError, RangeReply, Reply, TxnReply,
 };
-pub use restore::{RestoreError, newer};
+pub use restore::{CheckpointError, RestoreError, newer};
 pub use rows::{MemoryRecords, Records, RecordsError, Row, ScanBound, Scanned};
 pub use saved::{Saved, SavedRecord};
+pub use space::CheckpointSlice;
 pub use store::{Applying, Limits, PlannedRead, Planning, ReadPlan, Store};
 pub use tokens::{TokenDigest, TokenView};

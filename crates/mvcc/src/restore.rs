@@ -1,8 +1,8 @@
 //! Creates a store from the rows of a state file or a snapshot.
 //!
 //! Invariants: rows from any number of `take_rows` calls restore a store with the same answers and state hash. Every
-//! record is verified. The revision is never below that of a record or of a scheduled compaction. An interrupted
-//! compaction starts again.
+//! record that is read is verified. The revision is never below that of a record or of a scheduled compaction. An
+//! interrupted compaction starts again.
 //! Not here: where rows come from.
 
 use crate::encoding::DecodeError;
@@ -12,6 +12,7 @@ use crate::leases::Leases;
 use crate::meta::MetaRow;
 use crate::record::{self, Parsed, PutState};
 use crate::rows::RecordsError;
+use crate::space::CheckpointHeader;
 use crate::store::{Limits, Store};
 use bytes::Bytes;
 use std::sync::mpsc::{self, SyncSender};
@@ -32,6 +33,20 @@ pub enum RestoreError {
     Revision { record: Revision, compacted: i64, revision: i64 },
 }
 
+/// Why a checkpoint cannot be used. The caller restores the store from all records instead.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckpointError {
+    #[error("it cannot be decoded: {0}")]
+    Decode(#[from] DecodeError),
+    #[error("its revision {revision} is below the compaction at {compacted}")]
+    Outdated { revision: i64, compacted: i64 },
+    #[error("it does not match the state file")]
+    Mismatch,
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+}
+
 /// The error if the cluster's log needs a newer build.
 pub fn newer(version: u32, applies: u32) -> String {
     format!(
@@ -47,6 +62,45 @@ impl Store {
         limits: Limits,
         meta: impl Iterator<Item = Result<(Bytes, Bytes), RecordsError>>,
         records: impl Iterator<Item = Result<(Revision, impl AsRef<[u8]>), RecordsError>>,
+    ) -> Result<Store, RestoreError> {
+        Store::with_meta(limits, meta)?.with_records(records, Revision::default())
+    }
+
+    /// Like `restore`, from a checkpoint that was written for these rows, at any earlier time. `records_from` reads
+    /// the records from a revision on; `record_count` is the number of all records.
+    pub fn restore_from_checkpoint<
+        Record: AsRef<[u8]>,
+        Newer: Iterator<Item = Result<(Revision, Record), RecordsError>>,
+    >(
+        limits: Limits,
+        meta: impl Iterator<Item = Result<(Bytes, Bytes), RecordsError>>,
+        checkpoint: Bytes,
+        records_from: impl FnOnce(Revision) -> Result<Newer, RecordsError>,
+        record_count: u64,
+    ) -> Result<Store, CheckpointError> {
+        let mut store = Store::with_meta(limits, meta)?;
+        let (header, items) = CheckpointHeader::read(checkpoint)?;
+        let CheckpointHeader { revision, scheduled, finished } = header;
+        let compaction = &store.space.compaction;
+        if revision < compaction.scheduled {
+            return Err(CheckpointError::Outdated { revision, compacted: compaction.scheduled });
+        }
+        if revision > store.space.revision
+            || scheduled > compaction.scheduled
+            || finished > compaction.finished
+        {
+            return Err(CheckpointError::Mismatch);
+        }
+        store.space.load_checkpoint(&mut store.leases, header, items)?;
+        let records =
+            records_from(Revision::new(revision.saturating_add(1), 0)).map_err(RestoreError::from)?;
+        let store = store.with_records(records, Revision::new(revision, i64::MAX))?;
+        if store.space.can_have_records(record_count) { Ok(store) } else { Err(CheckpointError::Mismatch) }
+    }
+
+    fn with_meta(
+        limits: Limits,
+        meta: impl Iterator<Item = Result<(Bytes, Bytes), RecordsError>>,
     ) -> Result<Store, RestoreError> {
         let applies = limits.log_version;
         let mut store = Store::new(limits);
@@ -69,18 +123,26 @@ impl Store {
         }
         store.auth.refresh_all();
         store.space.sizes.compacted(store.space.compaction.scheduled);
-        let Store { space, leases, .. } = &mut store;
+        Ok(store)
+    }
+
+    fn with_records(
+        mut self,
+        records: impl Iterator<Item = Result<(Revision, impl AsRef<[u8]>), RecordsError>>,
+        after: Revision,
+    ) -> Result<Store, RestoreError> {
+        let Store { space, leases, .. } = &mut self;
         let previous = std::thread::scope(|threads| {
             // This thread reads and verifies records, the other one adds them to the index.
             let (batches, received) = mpsc::sync_channel(0);
             threads.spawn(move || received.iter().for_each(|batch| space.load(&batch)));
-            read_records(records, leases, &batches)
+            read_records(records, after, leases, &batches)
         })?;
-        let (revision, compacted) = (store.space.revision, store.space.compaction.scheduled);
+        let (revision, compacted) = (self.space.revision, self.space.compaction.scheduled);
         if previous.main > revision || compacted > revision {
             return Err(RestoreError::Revision { record: previous, compacted, revision });
         }
-        Ok(store)
+        Ok(self)
     }
 
     fn load_meta(&mut self, row: MetaRow) {
@@ -118,10 +180,10 @@ impl Store {
 /// Sends all records to the thread that adds them to the index. Returns the last revision.
 fn read_records(
     records: impl Iterator<Item = Result<(Revision, impl AsRef<[u8]>), RecordsError>>,
+    mut previous: Revision,
     leases: &mut Leases,
     batches: &SyncSender<Batch>,
 ) -> Result<Revision, RestoreError> {
-    let mut previous = Revision::default();
     let (mut batch, mut sent) = (Batch::default(), 0);
     let send = |batch| batches.send(batch).expect("the other thread receives until the last batch");
     for row in records {

@@ -5,7 +5,11 @@
 //! at the moment of a logical compaction and depend only on the log. Allocated bytes decrease with its physical steps.
 //! Not here: leases, transactions, permissions.
 
+mod checkpoint;
 mod compaction;
+
+pub(crate) use checkpoint::CheckpointHeader;
+pub use checkpoint::CheckpointSlice;
 
 use crate::index::{Batch, Index, State, is_unreachable};
 use crate::keys::{KeyValue, Revision};
@@ -24,6 +28,7 @@ pub(crate) struct KeySpace {
     pub(crate) recent: Recent,
     pub(crate) unflushed: Unflushed,
     pub(crate) compaction: compaction::Compaction,
+    pub(crate) checkpoints: checkpoint::Checkpoints,
     pub(crate) sizes: Sizes,
     /// Keys that are not deleted.
     pub(crate) live_keys: usize,
@@ -46,6 +51,7 @@ impl KeySpace {
             recent,
             unflushed: Unflushed::default(),
             compaction: Default::default(),
+            checkpoints: Default::default(),
             sizes: Sizes::default(),
             live_keys: 0,
             live_hash: 0,
@@ -178,10 +184,7 @@ impl KeySpace {
             }
         });
         self.commit();
-        expired.sort_unstable();
-        for (main, size_bytes) in expired {
-            self.sizes.expires(main, size_bytes);
-        }
+        self.sizes.expire_all(expired);
     }
 }
 
@@ -226,6 +229,8 @@ pub(crate) struct Sizes {
     pub(crate) allocated_bytes: u64,
     /// Keys and values put since this process loaded the state; never decreases.
     pub(crate) put_bytes: u64,
+    /// What loading all records that were ever added would cost; never decreases.
+    added_cost_bytes: u64,
     compact_revision: i64,
     /// Bytes that become unreachable when the compact revision reaches the first number, in ascending order.
     unreachable_from: VecDeque<(i64, u64)>,
@@ -235,6 +240,7 @@ impl Sizes {
     fn added(&mut self, size_bytes: usize) {
         self.live_bytes += size_bytes as u64;
         self.allocated_bytes += size_bytes as u64;
+        self.added_cost_bytes += size_bytes as u64 + checkpoint::RECORD_COST_BYTES;
     }
 
     /// A later state at `main` has replaced `before`, which is no deletion: that is counted when it is created.
@@ -244,6 +250,13 @@ impl Sizes {
 
     fn deleted(&mut self, tombstone: State) {
         self.expires(tombstone.revision.main + 1, tombstone.size_bytes);
+    }
+
+    fn expire_all(&mut self, mut expiries: Vec<(i64, u32)>) {
+        expiries.sort_unstable();
+        for (main, size_bytes) in expiries {
+            self.expires(main, size_bytes);
+        }
     }
 
     fn expires(&mut self, main: i64, size_bytes: u32) {

@@ -7,6 +7,7 @@
 //! parts themselves (space.rs, leases.rs, auth.rs, ...).
 
 mod apply;
+mod checkpoint;
 mod execute;
 mod plan;
 mod quota;

@@ -212,4 +212,10 @@ impl Config {
         self.flush_interval = buffers.flush_interval;
         self.snapshot_chunk_size_bytes = buffers.snapshot_chunk_size_bytes;
     }
+
+    /// What a start may have to read before the index gets a checkpoint: 256 MiB. It follows the buffers, so that
+    /// small runs with `Buffers::tiny` have checkpoints, too.
+    pub(crate) fn checkpoint_cost_bytes_min(&self) -> u64 {
+        (self.log_tail_size_bytes as u64).saturating_mul(128).max(4096)
+    }
 }

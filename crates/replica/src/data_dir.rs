@@ -5,6 +5,7 @@
 //!                   lock         held while a process has the directory open
 //!                   wal/         the log
 //!                   state.redb   the state file; state.redb.incoming while a snapshot is received
+//!                   index        a checkpoint of a large index; index.new while it is written
 //!                   quarantine   present while the member must not vote (quarantine.rs)
 //! ```
 //! Invariant: a file appears under its name only whole and fsynced. Drawn in docs/formats.md.
@@ -17,6 +18,7 @@ use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use wal::{DirectoryLock, Disk};
 
+use crate::checkpoint::CheckpointFile;
 use crate::environment::{exists, read_whole, remove, write_whole};
 use crate::ids::Identity;
 use crate::start_error::StartError;
@@ -102,6 +104,10 @@ impl DataDir {
 
     pub(crate) fn incoming_state_file(&self) -> PathBuf {
         self.root.join("state.redb.incoming")
+    }
+
+    pub(crate) fn checkpoint(&self) -> CheckpointFile {
+        CheckpointFile { disk: self.disk.clone(), path: self.root.join("index") }
     }
 
     pub(crate) fn identity(&self) -> Result<Option<Identity>, StartError> {

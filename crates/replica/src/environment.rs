@@ -384,7 +384,7 @@ fn read_full(file: &dyn DiskFile, mut buffer: &mut [u8], mut offset: u64) -> io:
     Ok(())
 }
 
-fn write_full(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+pub(crate) fn write_full(file: &dyn DiskFile, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.write_at(bytes, offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),

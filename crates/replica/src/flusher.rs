@@ -6,8 +6,10 @@
 //! Physical compaction runs here too, in slices that hold the lock for a fraction of a millisecond, and so does the
 //! scrubber (scrub.rs), without the lock.
 //! Invariant: a failed commit stops the member; it is never retried.
-//! Not here: starting and waking it (flusher/handle.rs), compaction (flusher/compaction.rs).
+//! Not here: starting and waking it (flusher/handle.rs), compaction (flusher/compaction.rs), checkpoints of the index
+//! (flusher/checkpoint.rs).
 
+mod checkpoint;
 mod compaction;
 mod handle;
 
@@ -31,6 +33,7 @@ use crate::state::State;
 use crate::state_file::{Position, StateFile};
 use handle::Message;
 
+pub(crate) use checkpoint::Checkpointer;
 pub use handle::FlushError;
 pub(crate) use handle::{Flusher, FlusherHandle, channel};
 
@@ -62,6 +65,7 @@ struct Worker {
     /// Whether the last flush wrote all rows and no compaction has produced new ones since.
     is_clean: bool,
     scrubber: Scrubber,
+    checkpointer: Checkpointer,
     pace: Pace,
     /// The last finished compaction, and the start time of the current one.
     compacted: i64,
@@ -89,7 +93,13 @@ enum Wait {
 type Taken = (Vec<Row>, Position, Arc<StateFile>);
 
 impl Worker {
-    fn new(state: Arc<State>, handle: FlusherHandle, fatal: Fatal, pace: Pace) -> Worker {
+    fn new(
+        state: Arc<State>,
+        handle: FlusherHandle,
+        fatal: Fatal,
+        pace: Pace,
+        checkpointer: Checkpointer,
+    ) -> Worker {
         let written = state.with_core(|core| core.file.position()).ok();
         let durable_at = Instant::now();
         let compacted = state.read(|store, _| store.compacted_physically());
@@ -104,6 +114,7 @@ impl Worker {
             compacting: false,
             is_clean: false,
             scrubber: Scrubber::new(pace.scrub.clone()),
+            checkpointer,
             pace,
             compacted,
             compaction_began: None,
@@ -152,7 +163,7 @@ impl Worker {
     /// How long the thread waits for the next message.
     fn wait(&self) -> Wait {
         let pause = self.pause();
-        if self.compacting || !self.is_clean {
+        if self.compacting || !self.is_clean || self.checkpointer.pause().is_some() {
             return Wait::For(pause);
         }
         // Set before the position is compared: a change that is applied after the comparison then wakes the thread.
@@ -171,10 +182,12 @@ impl Worker {
         }
     }
 
-    /// Time until the next periodic flush.
+    /// Time until the next periodic flush, or the next slice of other work.
     fn pause(&self) -> Duration {
         let until_flush = self.flush_at.saturating_duration_since(Instant::now());
-        if self.compacting { self.pace.compact_pause.min(until_flush) } else { until_flush }
+        let compacts = self.compacting && !self.checkpointer.is_writing();
+        let others = compacts.then_some(self.pace.compact_pause).into_iter().chain(self.checkpointer.pause());
+        others.fold(until_flush, Duration::min)
     }
 
     /// Runs after a message or a pause; returns `false` when the flusher must end.
@@ -201,10 +214,10 @@ impl Worker {
             }
             None => {}
         }
-        if self.fatal.is_set() {
+        if self.fatal.is_set() || !self.checkpoint() {
             return false;
         }
-        let deleted = self.compact();
+        let deleted = !self.checkpointer.is_writing() && self.compact();
         if answer.is_some() || deleted || Instant::now() >= self.flush_at {
             // Deletions change many pages. The log, which may be on the same disk, waits less for small portions.
             let durable = answer.is_some() || deleted || self.durable_at.elapsed() >= self.pace.sync_interval;

@@ -11,6 +11,7 @@
 //! Not here: what commands mean (mvcc), the format of the log (wal), client protocols (store).
 
 mod backup;
+mod checkpoint;
 mod cluster;
 mod codec;
 mod config;

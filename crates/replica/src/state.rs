@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::damage::Damage;
 use crate::environment::Environment;
 use crate::raft_types::next_index;
-use crate::state_file::{Position, StateFile, StateFileError, StateView};
+use crate::state_file::{Position, StateFile, StateFileError, StateView, unreadable};
 
 pub(crate) struct State {
     core: RwLock<Core>,
@@ -56,8 +56,7 @@ pub enum RestoreError {
 /// Rebuilds the key space from the file.
 pub(crate) fn restore(view: &StateView, limits: mvcc::Limits) -> Result<Store, RestoreError> {
     let meta = view.meta()?.into_iter().map(Ok);
-    let records =
-        view.records_in_pages()?.map(|row| row.map_err(|error| RecordsError::Read(Arc::new(error))));
+    let records = view.records_in_pages(Revision::default())?.map(|row| row.map_err(unreadable));
     Store::restore(limits, meta, records)
         .map_err(|source| RestoreError::Store { path: view.path().to_owned(), source })
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mvcc::{Records, RecordsError, Revision, Row, ScanBound, Scanned};
 use parking_lot::RwLock;
-use redb::{AccessGuard, Database, Durability};
+use redb::{AccessGuard, Database, Durability, ReadableTableMetadata};
 use supervise::panic_text;
 use wal::Disk;
 
@@ -26,8 +26,8 @@ pub(crate) use self::new_file::{NewStateFile, compact};
 use self::open_database::{OpenDatabase, Reader};
 pub(crate) use self::position::Position;
 use self::rows::{
-    APPLIED_KEY, FORMAT_KEY, FORMAT_VERSION, STORE_PREFIX, create_tables, record_key, revision, unsealed,
-    write_position, write_rows,
+    APPLIED_KEY, CHECKPOINT_KEY, FORMAT_KEY, FORMAT_VERSION, STORE_PREFIX, create_tables, record_key,
+    revision, unsealed, write_checkpoint_id, write_position, write_rows,
 };
 use crate::codec::CodecError;
 use crate::environment::{Pages, exists};
@@ -133,22 +133,33 @@ impl StateFile {
         position: &Position,
         durable: bool,
     ) -> Result<(), StateFileError> {
+        let durable = durable && !planted::is(Bug::NeverDurable);
+        if planted::is(Bug::PositionAlone) {
+            self.commit(durable, |transaction| write_position(transaction, position))?;
+        }
+        self.commit(durable, |transaction| {
+            write_rows(transaction, rows)?;
+            write_position(transaction, position)
+        })
+    }
+
+    /// Sets `StateView::checkpoint_id`, and waits for the disk.
+    pub(crate) fn name_checkpoint(&self, id: &[u8]) -> Result<(), StateFileError> {
+        self.commit(!planted::is(Bug::NeverDurable), |transaction| write_checkpoint_id(transaction, id))
+    }
+
+    fn commit(
+        &self,
+        durable: bool,
+        write: impl FnOnce(&redb::WriteTransaction) -> Result<(), redb::Error>,
+    ) -> Result<(), StateFileError> {
         let database = self.open.database.lock();
         let database = database.as_ref().ok_or_else(|| self.closed())?;
         let mut transaction = database.begin_write().map_err(|error| self.wrap(error))?;
-        let durable = durable && !planted::is(Bug::NeverDurable);
         let durability = if durable { Durability::Immediate } else { Durability::None };
         transaction.set_durability(durability).expect("no savepoint is ever made");
         transaction.set_quick_repair(durable);
-        if planted::is(Bug::PositionAlone) {
-            write_position(&transaction, position).map_err(|error| self.wrap(error))?;
-            transaction.commit().map_err(|error| self.wrap(error))?;
-            transaction = database.begin_write().map_err(|error| self.wrap(error))?;
-            transaction.set_durability(durability).expect("no savepoint is ever made");
-            transaction.set_quick_repair(durable);
-        }
-        write_rows(&transaction, rows).map_err(|error| self.wrap(error))?;
-        write_position(&transaction, position).map_err(|error| self.wrap(error))?;
+        write(&transaction).map_err(|error| self.wrap(error))?;
         transaction.commit().map_err(|error| self.wrap(error))?;
         let reader = Reader::new(&self.open, database).map_err(|error| self.wrap(error))?;
         *self.reader.write() = Some(Arc::new(reader));
@@ -268,22 +279,32 @@ impl StateView {
         Ok(rows)
     }
 
+    /// Identifies the checkpoint of the index that was last written for this file.
+    pub(crate) fn checkpoint_id(&self) -> Result<Option<Bytes>, StateFileError> {
+        meta_row(&self.path, &self.reader, CHECKPOINT_KEY)
+    }
+
+    pub(crate) fn record_count(&self) -> Result<u64, StateFileError> {
+        self.reader.records.len().map_err(|error| database_error(&self.path, error))
+    }
+
     /// All records in revision order; an unreadable page ends the iteration with the error.
     pub(crate) fn records(
         &self,
     ) -> Result<impl Iterator<Item = Result<(Revision, Bytes), StateFileError>> + use<>, StateFileError> {
         let copied =
             |(revision, bytes): (_, RecordInPage)| (revision, Bytes::copy_from_slice(bytes.as_ref()));
-        Ok(self.records_in_pages()?.map(move |row| row.map(copied)))
+        Ok(self.records_in_pages(Revision::default())?.map(move |row| row.map(copied)))
     }
 
-    /// Like `records`, for a caller that copies what it needs.
+    /// Like `records`, from a revision on, for a caller that copies what it needs.
     pub(crate) fn records_in_pages(
         &self,
+        from: Revision,
     ) -> Result<impl Iterator<Item = Result<(Revision, RecordInPage), StateFileError>> + use<>, StateFileError>
     {
         let (path, reader) = (self.path.clone(), Arc::clone(&self.reader));
-        let range = reader.records.range::<u128>(..).map_err(|error| database_error(&path, error))?;
+        let range = reader.records.range(record_key(from)..).map_err(|error| database_error(&path, error))?;
         Ok(range.map(move |row| {
             // The rows may outlive the view, and need an open database.
             let _open = &reader;
@@ -335,7 +356,7 @@ impl Records for PinnedRecords {
     }
 }
 
-fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> RecordsError {
+pub(crate) fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> RecordsError {
     RecordsError::Read(Arc::new(error))
 }
 

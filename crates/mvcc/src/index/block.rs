@@ -255,6 +255,7 @@ impl Builder {
 }
 
 /// Makes blocks of ascending keys, each with the least key that belongs into it.
+#[derive(Default)]
 pub(super) struct Packer {
     blocks: Vec<(Box<[u8]>, Box<Block>)>,
     bound: Box<[u8]>,
@@ -290,7 +291,7 @@ impl Packer {
     }
 }
 
-pub(super) fn shared_len(one: &[u8], other: &[u8]) -> usize {
+pub(crate) fn shared_len(one: &[u8], other: &[u8]) -> usize {
     let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
     let same = 8 * words.take_while(|(one, other)| one == other).count();
     same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()

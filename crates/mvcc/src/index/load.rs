@@ -1,11 +1,11 @@
-//! Adds the records of a state file or a snapshot to the index.
+//! Adds the records of a state file or a snapshot to the index, or builds it from a checkpoint.
 //!
 //! Records come in the order of revisions, the index is in the order of keys. A search for each key would mostly wait
 //! for memory. So the records of a batch are sorted by a few bytes of their keys, and added in that order.
 //! Not here: reading records (restore.rs).
 
-use super::block::shared_len;
-use super::{Index, State};
+use super::block::{Packer, shared_len};
+use super::{Counts, Index, State};
 
 const BATCH_SIZE_MIN: usize = 1 << 16;
 /// Such a batch takes about 150 MB.
@@ -114,6 +114,27 @@ impl Index {
                 Some((record.state, record.checksum))
             });
         }
+    }
+}
+
+/// Builds an index from keys in ascending order.
+#[derive(Default)]
+pub(crate) struct IndexBuilder {
+    packer: Packer,
+    counts: Counts,
+}
+
+impl IndexBuilder {
+    /// `states` ascend, and there is at least one.
+    pub(crate) fn push(&mut self, key: &[u8], states: &[(State, u32)]) {
+        self.packer.push(key, states.iter().copied());
+        self.counts.keys += 1;
+        self.counts.keys_size_bytes += key.len() as u64;
+        self.counts.states += states.len() as u64;
+    }
+
+    pub(crate) fn finish(self) -> Index {
+        Index { blocks: self.packer.finish().into_iter().collect(), counts: self.counts }
     }
 }
 

@@ -18,6 +18,16 @@ const CHECKSUM: usize = 5;
 /// Numbers are read and written as eight bytes, so that many follow the last row.
 const PADDING: usize = 8;
 
+/// The largest number of each width. With 16 entries, an index needs no check.
+const LARGEST: [u64; 16] = {
+    let (mut largest, mut width) = ([u64::MAX; 16], 0);
+    while width < 8 {
+        largest[width] = (1 << (8 * width)) - 1;
+        width += 1;
+    }
+    largest
+};
+
 type Row = [u64; COLUMNS];
 
 #[derive(Default)]
@@ -35,21 +45,24 @@ impl States {
         self.len
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn main(&self, at: usize) -> i64 {
-        self.row(at)[MAIN].cast_signed()
+        self.number(self.bytes_from(at), MAIN).cast_signed()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, at: usize) -> (State, u32) {
-        let row = self.row(at);
+        let row = self.bytes_from(at);
         let state = State {
-            revision: Revision::new(row[MAIN].cast_signed(), row[SUB].cast_signed()),
-            create_revision: row[CREATE_REVISION].cast_signed(),
-            version: row[VERSION].cast_signed(),
-            size_bytes: row[SIZE] as u32,
+            revision: Revision::new(
+                self.number(row, MAIN).cast_signed(),
+                self.number(row, SUB).cast_signed(),
+            ),
+            create_revision: self.number(row, CREATE_REVISION).cast_signed(),
+            version: self.number(row, VERSION).cast_signed(),
+            size_bytes: self.number(row, SIZE) as u32,
         };
-        (state, row[CHECKSUM] as u32)
+        (state, self.number(row, CHECKSUM) as u32)
     }
 
     pub(super) fn insert(&mut self, at: usize, state: State, checksum: u32) {
@@ -96,23 +109,23 @@ impl States {
     }
 
     /// The largest number that fits into the column.
-    #[inline]
+    #[inline(always)]
     fn largest(&self, column: usize) -> u64 {
-        let width = self.offsets[column + 1] - self.offsets[column];
-        !u64::MAX.unbounded_shl(8 * u32::from(width))
+        LARGEST[usize::from(self.offsets[column + 1] - self.offsets[column]) % LARGEST.len()]
     }
 
-    #[inline]
-    fn row(&self, at: usize) -> Row {
-        assert!(at < self.len, "no such row");
-        let bytes = &self.bytes[self.removed + at * self.row_size()..];
-        let mut row = [0; COLUMNS];
-        for (column, number) in row.iter_mut().enumerate() {
-            // The padding ensures eight bytes. Without a panic here, the compiler leaves out what a caller ignores.
-            let eight = bytes.get(usize::from(self.offsets[column])..).and_then(<[u8]>::first_chunk);
-            *number = eight.map_or(0, |eight| u64::from_le_bytes(*eight)) & self.largest(column);
-        }
-        row
+    #[inline(always)]
+    fn bytes_from(&self, at: usize) -> &[u8] {
+        debug_assert!(at < self.len);
+        &self.bytes[self.removed + at * self.row_size()..]
+    }
+
+    /// The padding ensures eight bytes. Without a panic here, the compiler leaves out what a caller ignores.
+    #[inline(always)]
+    fn number(&self, row: &[u8], column: usize) -> u64 {
+        let offset = usize::from(self.offsets[column]);
+        let eight = row.get(offset..offset + 8).and_then(<[u8]>::first_chunk);
+        eight.map_or(0, |eight| u64::from_le_bytes(*eight)) & self.largest(column)
     }
 
     fn insert_row(&mut self, at: usize, row: &Row) {
@@ -137,14 +150,16 @@ impl States {
         }
         if self.len > 0 {
             wider.bytes.reserve_exact(self.bytes.capacity().max((self.len + 1) * wider.row_size() + PADDING));
-            (0..self.len).for_each(|at| wider.insert_row(at, &self.row(at)));
+            for at in 0..self.len {
+                wider.insert_row(at, &std::array::from_fn(|column| self.number(self.bytes_from(at), column)));
+            }
             (self.bytes, self.removed) = (wider.bytes, 0);
         }
         self.offsets = wider.offsets;
     }
 }
 
-/// Replaces a part by at least as many bytes. The capacity grows by an eighth: doubling would waste a third of the index.
+/// Replaces a part by at least as many bytes. The capacity grows by an eighth: doubling would waste memory.
 pub(super) fn replace(bytes: &mut Vec<u8>, part: std::ops::Range<usize>, with: &[u8]) {
     let (len, more) = (bytes.len(), with.len() - part.len());
     if len + more > bytes.capacity() {

@@ -31,6 +31,13 @@ impl Default for Compaction {
     }
 }
 
+impl Compaction {
+    /// Records that have left the index, and that no step has deleted yet.
+    pub(super) fn garbage_from(&self, from: Revision) -> impl Iterator<Item = Revision> {
+        self.pass.iter().flat_map(move |pass| pass.garbage.range(from..).copied())
+    }
+}
+
 /// etcd's value before the first compaction.
 const NEVER_COMPACTED: i64 = -1;
 
@@ -74,7 +81,7 @@ impl KeySpace {
 
     /// Removes garbage, examining about `work_max` keys and states. Returns whether a pass has ended.
     pub(crate) fn compact_step(&mut self, work_max: usize) -> bool {
-        if !self.compaction_pending() {
+        if !self.compaction_pending() || self.checkpoints.is_writing() {
             return false;
         }
         let mut pass = self.compaction.pass.take().unwrap_or_else(|| CompactionPass {
@@ -93,8 +100,7 @@ impl KeySpace {
             });
             self.compaction.rows_dropped += (pass.garbage.len() - known) as u64;
             pass.deletes = pass.next_key.is_none() || pass.garbage.len() >= GARBAGE_MAX;
-            let most = pass.garbage.len() as u64 * self.record_size_bytes(&pass).min(PAGE_SIZE_BYTES);
-            pass.change_size_bytes = CHANGE_SIZE_BYTES.max(most / DELETING_STEPS_MAX);
+            pass.change_size_bytes = self.change_size_bytes(&pass);
         } else {
             self.delete_some(&mut pass, work_max.max(1));
             pass.deletes = !pass.garbage.is_empty();
@@ -105,6 +111,22 @@ impl KeySpace {
             false => self.compaction.pass = Some(pass),
         }
         ends
+    }
+
+    /// Goes on with a pending compaction, of which all garbage has left the index.
+    pub(super) fn resume_compaction(&mut self, garbage: Vec<Revision>) {
+        if self.compaction_pending() {
+            let (revision, garbage) = (self.compaction.scheduled, BTreeSet::from_iter(garbage));
+            let mut pass =
+                CompactionPass { revision, next_key: None, garbage, deletes: true, change_size_bytes: 0 };
+            pass.change_size_bytes = self.change_size_bytes(&pass);
+            self.compaction.pass = Some(pass);
+        }
+    }
+
+    fn change_size_bytes(&self, pass: &CompactionPass) -> u64 {
+        let most = pass.garbage.len() as u64 * self.record_size_bytes(pass).min(PAGE_SIZE_BYTES);
+        CHANGE_SIZE_BYTES.max(most / DELETING_STEPS_MAX)
     }
 
     fn delete_some(&mut self, pass: &mut CompactionPass, count_max: usize) {

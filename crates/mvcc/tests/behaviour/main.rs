@@ -19,6 +19,7 @@ mod transactions;
 
 mod checks;
 
+mod checkpoints;
 mod damage;
 
 mod model;

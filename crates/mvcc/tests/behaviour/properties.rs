@@ -1,5 +1,5 @@
-//! Random commands on the real store and on the reference model, with flushes, compaction steps and restarts in
-//! between.
+//! Random commands on the real store and on the reference model, with flushes, compaction steps, checkpoints and
+//! restarts in between.
 
 use crate::model::{Model, holds};
 use bytes::Bytes;
@@ -16,6 +16,8 @@ enum Action {
     TakeRows,
     Flushed,
     Step(usize),
+    /// A slice of a checkpoint, which is begun if necessary.
+    Checkpoint(usize),
     Restart,
 }
 
@@ -25,12 +27,16 @@ struct Member {
     disk: MemoryRecords,
     taken: Option<Revision>,
     limits: Limits,
+    /// The checkpoint that is being written, and the last complete one.
+    unfinished: Option<Vec<u8>>,
+    checkpoint: Option<Bytes>,
 }
 
 impl Member {
     fn new(event_log_revisions: usize, slice_steps: usize) -> Member {
         let limits = Limits { event_log_revisions, slice_steps, ..Limits::default() };
-        Member { store: Store::new(limits.clone()), disk: MemoryRecords::default(), taken: None, limits }
+        let (store, disk) = (Store::new(limits.clone()), MemoryRecords::default());
+        Member { store, disk, taken: None, limits, unfinished: None, checkpoint: None }
     }
 
     fn apply(&mut self, command: &Command) -> Applied {
@@ -52,15 +58,45 @@ impl Member {
 
     fn restart(&mut self) {
         self.store = self.restored();
-        self.taken = None;
+        (self.taken, self.unfinished) = (None, None);
+    }
+
+    fn checkpoint_slice(&mut self, work_max: usize) {
+        let mut bytes = self.unfinished.take().unwrap_or_else(|| {
+            self.store.begin_checkpoint();
+            Vec::new()
+        });
+        let Some(slice) = self.store.checkpoint_slice(work_max) else { return };
+        bytes.extend(slice.bytes);
+        match slice.is_last {
+            true => self.checkpoint = Some(bytes.into()),
+            false => self.unfinished = Some(bytes),
+        }
+    }
+
+    /// Ends the checkpoint, if one is being written, and then the compaction.
+    fn compact_all(&mut self, keys_max: usize) {
+        while self.unfinished.is_some() {
+            self.checkpoint_slice(keys_max);
+        }
+        while self.store.compact_step(keys_max) {}
     }
 
     /// The store that a flush and a restart would give.
     fn restored(&mut self) -> Store {
         self.take_rows();
-        let meta = self.disk.meta.clone().into_iter().map(Ok);
+        let meta = Vec::from_iter(self.disk.meta.clone()).into_iter().map(Ok);
         let records = self.disk.records.clone().into_iter().map(Ok);
-        Store::restore(self.limits.clone(), meta, records).unwrap()
+        let whole = Store::restore(self.limits.clone(), meta.clone(), records).unwrap();
+        let Some(checkpoint) = self.checkpoint.clone() else { return whole };
+        let newer =
+            |from| Ok(self.disk.records.range(from..).map(|(revision, bytes)| Ok((*revision, bytes))));
+        let count = self.disk.records.len() as u64;
+        match Store::restore_from_checkpoint(self.limits.clone(), meta, checkpoint, newer, count) {
+            Ok(store) => store,
+            Err(CheckpointError::Outdated { .. }) => whole,
+            Err(error) => panic!("{error}"),
+        }
     }
 
     fn schedule(&mut self, action: &Action) {
@@ -70,6 +106,7 @@ impl Member {
             Action::Step(keys_max) => {
                 self.store.compact_step(*keys_max);
             }
+            Action::Checkpoint(work_max) => self.checkpoint_slice(*work_max),
             Action::Restart => self.restart(),
             Action::Apply(_) | Action::Read(_) | Action::Watch(..) => {}
         }
@@ -189,7 +226,8 @@ fn any_action() -> impl Strategy<Value = Action> {
         2 => Just(Action::TakeRows),
         2 => Just(Action::Flushed),
         2 => (1..6usize).prop_map(Action::Step),
-        1 => Just(Action::Restart),
+        2 => prop::sample::select(vec![1, 4, 1000]).prop_map(Action::Checkpoint),
+        2 => Just(Action::Restart),
     ]
 }
 
@@ -308,7 +346,7 @@ proptest! {
                 Action::Apply(_) => {}
                 Action::Read(query) => check_read(&member, &model, query)?,
                 Action::Watch(from, portion) => check_watch(&member, &model, *from, *portion)?,
-                Action::TakeRows | Action::Flushed | Action::Step(_) | Action::Restart => {
+                Action::TakeRows | Action::Flushed | Action::Step(_) | Action::Checkpoint(_) | Action::Restart => {
                     let (hash, overhead_bytes) = (member.store.state_hash(), member.store.overhead_bytes());
                     member.schedule(action);
                     if !member.store.compaction_pending() && !matches!(action, Action::Step(_)) {
@@ -319,8 +357,10 @@ proptest! {
                 }
             }
         }
-        while member.store.compact_step(3) {}
+        member.compact_all(3);
         prop_assert_eq!(member.store.size_bytes_allocated(), model.live_bytes());
+        member.take_rows();
+        prop_assert_eq!(member.disk.records.values().map(|bytes| bytes.len() as u64).sum::<u64>(), model.live_bytes());
         check_watch(&member, &model, 0, 2)?;
     }
 
@@ -374,7 +414,7 @@ proptest! {
         prop_assert_eq!(&hashes[0], &hashes[1]);
         prop_assert!(hashes[0].is_ok());
         for member in [&mut left, &mut right] {
-            while member.store.compact_step(2) {}
+            member.compact_all(2);
             member.take_rows();
         }
         prop_assert_eq!(&left.disk.records, &right.disk.records);

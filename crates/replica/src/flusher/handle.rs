@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::compaction::CompactionCounters;
-use super::{Pace, Worker};
+use super::{Checkpointer, Pace, Worker};
 use crate::environment::{Environment, Threads};
 use crate::fatal::Fatal;
 use crate::histogram::Histogram;
@@ -139,8 +139,9 @@ impl Flusher {
         fatal: Fatal,
         environment: Environment,
         pace: Pace,
+        checkpointer: Checkpointer,
     ) -> std::io::Result<Flusher> {
-        let mut worker = Worker::new(state, handle.clone(), fatal, pace);
+        let mut worker = Worker::new(state, handle.clone(), fatal, pace, checkpointer);
         let running = match &environment.threads {
             Threads::System => {
                 let thread = std::thread::Builder::new().name("flusher".into());

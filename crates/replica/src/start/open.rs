@@ -165,7 +165,10 @@ fn open_files(config: &Config, data_dir: &DataDir) -> Result<(State, OpenedLog, 
     let (file, view, store) = state_file::or_damaged(&path, || {
         let file = Arc::new(StateFile::open(disk, &path, config.state_cache_size_bytes)?);
         let view = file.view()?;
-        let store = state::restore(&view, config.limits.clone())?;
+        let store = match data_dir.checkpoint().restore(&view, config.limits.clone()) {
+            Some(store) => store,
+            None => state::restore(&view, config.limits.clone())?,
+        };
         Ok::<_, StartError>((file, view, store))
     })?;
     // A state created from a backup has term 0 and never had a log.

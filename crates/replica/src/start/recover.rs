@@ -9,7 +9,7 @@ use super::open::{Opened, check_identity, lock, open};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::fatal::Fatal;
-use crate::flusher::{self, Flusher, Pace};
+use crate::flusher::{self, Checkpointer, Flusher, Pace};
 use crate::force_new_cluster;
 use crate::leases::Leases;
 use crate::log_owner::LogOwner;
@@ -103,7 +103,8 @@ pub(super) async fn recover_opened(
         sync_interval: config.state_sync_interval,
         scrub: config.scrub.clone(),
     };
-    let flusher = Flusher::start(flusher_handle, inbox, state, fatal, environment, pace)
+    let checkpointer = Checkpointer::new(data_dir.checkpoint(), config.checkpoint_cost_bytes_min());
+    let flusher = Flusher::start(flusher_handle, inbox, state, fatal, environment, pace, checkpointer)
         .map_err(|source| StartError::Io { path: data_dir.state_file(), source })?;
     replay(&mut machine, decides_alone).await?;
     Ok(RecoveredMember { machine, flusher, log_owner, removed_by_force })

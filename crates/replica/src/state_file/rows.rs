@@ -19,6 +19,7 @@ pub(super) const META: TableDefinition<&[u8], &[u8]> = TableDefinition::new("met
 pub(super) const STORE_PREFIX: &[u8] = b"m/";
 pub(super) const FORMAT_KEY: &[u8] = b"r/format";
 pub(super) const APPLIED_KEY: &[u8] = b"r/applied";
+pub(super) const CHECKPOINT_KEY: &[u8] = b"r/index";
 pub(super) const FORMAT_VERSION: u8 = 1;
 /// Limit of rows inserted through one cursor. The cursor copies them into one growing buffer. A large buffer was
 /// returned to the kernel and zeroed again each time, which took a sixth of all CPU time under load.
@@ -51,6 +52,14 @@ pub(super) fn write_position(
 ) -> Result<(), redb::Error> {
     let mut meta = transaction.open_table(META)?;
     meta.insert(APPLIED_KEY, sealed(APPLIED_KEY, &position.to_bytes()).as_slice())?;
+    Ok(())
+}
+
+pub(super) fn write_checkpoint_id(
+    transaction: &redb::WriteTransaction,
+    id: &[u8],
+) -> Result<(), redb::Error> {
+    transaction.open_table(META)?.insert(CHECKPOINT_KEY, sealed(CHECKPOINT_KEY, id).as_slice())?;
     Ok(())
 }
 

@@ -142,7 +142,7 @@ async fn a_member_that_differs_refuses_to_start_if_it_is_asked_to_look() {
 }
 
 /// Flips a bit at each occurrence of the marker in the running member's state file.
-fn flip(data_dir: &Path, marker: &[u8]) {
+pub(crate) fn flip(data_dir: &Path, marker: &[u8]) {
     use std::os::unix::fs::FileExt;
     let file =
         std::fs::File::options().read(true).write(true).open(data_dir.join("member/state.redb")).unwrap();
