@@ -253,8 +253,16 @@ fn check_watch(member: &Member, model: &Model, from: i64, portion: usize) -> Res
     let first = from.max(2);
     let expected: Vec<(i64, Vec<KeyValue>)> =
         (first..=model.revision()).map(|main| (main, model.changes[main as usize].clone())).collect();
+    // If the compact revision changed a key twice, compaction removes the first record, and a watch may lack it.
+    let certain = |mut batches: Vec<(i64, Vec<KeyValue>)>| {
+        if let Some((_, kvs)) = batches.first_mut().filter(|(main, _)| *main == model.compacted) {
+            let is_last = |at: &usize| kvs[at + 1..].iter().all(|later| later.key != kvs[*at].key);
+            *kvs = (0..kvs.len()).filter(is_last).map(|at| kvs[at].clone()).collect();
+        }
+        batches
+    };
     match watch(member, from, portion) {
-        Ok(told) => prop_assert_eq!(told, expected),
+        Ok(told) => prop_assert_eq!(certain(told), certain(expected)),
         Err(error) => {
             prop_assert_eq!(error, EventsError::Compacted { compact_revision: model.compacted });
             prop_assert!(from < model.compacted);
