@@ -128,12 +128,13 @@ impl Load {
     }
 
     async fn wait_for_deployments(&self) -> anyhow::Result<()> {
-        // The pods that are missing or too many, or all of them if the change was not seen yet.
+        // Old pods, and those that are missing; more than any of that if the change was not seen yet.
         let distance = |deployment: &Value| {
             let status = &deployment["status"];
-            let counts =
-                ["replicas", "updatedReplicas", "availableReplicas"].map(|field| status[field].as_u64());
-            let pods = counts.map(|count| self.replicas.abs_diff(count.unwrap_or(0) as usize));
+            let [all, updated, available] = ["replicas", "updatedReplicas", "availableReplicas"]
+                .map(|field| status[field].as_u64().unwrap_or(0) as usize);
+            let pods =
+                [all.abs_diff(updated), self.replicas.abs_diff(updated), self.replicas.abs_diff(available)];
             let is_unseen = status["observedGeneration"] != deployment["metadata"]["generation"];
             pods.iter().sum::<usize>() + if is_unseen { 3 * self.replicas } else { 0 }
         };
