@@ -126,8 +126,8 @@ impl Api {
         Api { metadata_only: true, ..self.clone() }
     }
 
-    /// A handle for writers that read only `metadata.name` and `metadata.resourceVersion` of a returned object. The rest
-    /// may be missing.
+    /// A handle for writers that read only `metadata.name` and `metadata.resourceVersion` of a returned object.
+    /// The rest may be missing.
     pub fn brief(self) -> Api {
         Api { brief: true, ..self }
     }
