@@ -1,4 +1,4 @@
-//! `bench churn`: a store and a control plane under a steady load for a long time. Fails if memory or disk keep growing.
+//! `bench churn`: a store and a control plane under a steady load. Fails if memory or disk keep growing.
 //!
 //! Invariants: both run at the same time, for the same periods. The store is compacted once in each period; the control
 //! plane is told to do the same, and to keep events for one period. Latencies are shown, and decide nothing.
