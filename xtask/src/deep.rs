@@ -115,7 +115,7 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "kubeadm",
-        about: "kubeadm init runs the container image in its static pods",
+        about: "kubeadm init and join run the container image in their static pods",
         script:
             "target/debug/xtask dist --binary target/debug/binnacle --compression 1 --out target/static-pods
                  tests/clients/static-pods.sh target/static-pods/image target/clients/kubernetes/bin",
