@@ -208,6 +208,12 @@ impl Cluster {
         self.client_addresses().map(client).collect()
     }
 
+    /// A general client of the first member that is not stopped.
+    pub(crate) fn client(&self) -> anyhow::Result<Client> {
+        let mut clients = self.clients()?.into_iter().zip(&self.members);
+        Ok(clients.find(|(_, member)| !member.is_stopped).context("all members are stopped")?.0)
+    }
+
     /// `count` connections for calls to `path`, spread over the members in turn.
     pub(crate) async fn connect(&self, count: usize, path: &'static str) -> anyhow::Result<Vec<Connection>> {
         let members: Vec<SocketAddr> = self.client_addresses().collect();

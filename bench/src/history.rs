@@ -101,7 +101,7 @@ async fn measure(options: &Options, system: &System, data: &Path) -> anyhow::Res
 
     let mut receiving = JoinSet::new();
     while receiving.len() < options.watches {
-        let client = cluster.clients()?.into_iter().next().context("there is a member")?;
+        let client = cluster.client()?;
         for _ in 0..STREAMS_MAX.min(options.watches - receiving.len()) {
             let mut watches = Watches::open(client.clone(), of_all_keys(0)).await?;
             let writes = options.writes;
@@ -117,7 +117,7 @@ async fn measure(options: &Options, system: &System, data: &Path) -> anyhow::Res
     let delivered_per_s = delivered as f64 / began.elapsed().as_secs_f64();
     let delivery_us = (cluster.cpu_time()? - cpu).as_secs_f64() * 1e6 / delivered.max(1) as f64;
 
-    let client = cluster.clients()?.into_iter().next().context("there is a member")?;
+    let client = cluster.client()?;
     let began = Instant::now();
     let mut old = Watches::open(client, of_all_keys(1)).await?;
     let mut events = old.receive(1).await?;

@@ -156,7 +156,7 @@ pub(crate) async fn call(
 
 /// Returns when all old revisions are removed.
 pub(crate) async fn compact(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut client = cluster.clients()?.into_iter().next().context("there is a member")?;
+    let mut client = cluster.client()?;
     let status = client.maintenance.status(StatusRequest {}).await?.into_inner();
     let revision = status.header.context("a status without a header")?.revision;
     client.kv.compact(CompactionRequest { revision, physical: true }).await?;
@@ -164,7 +164,7 @@ pub(crate) async fn compact(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn download(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut client = cluster.clients()?.into_iter().next().context("there is a member")?;
+    let mut client = cluster.client()?;
     let mut parts = client.maintenance.snapshot(SnapshotRequest {}).await?.into_inner();
     let (mut received, mut remaining) = (0, 0);
     while let Some(part) = parts.message().await? {
@@ -208,7 +208,7 @@ async fn leases_with_keys(members: &[SocketAddr], leases: u64) -> anyhow::Result
 
 /// Waits until none of their keys is left.
 async fn until_expired(cluster: &Cluster, leases: u64) -> anyhow::Result<()> {
-    let mut client = cluster.clients()?.into_iter().next().context("there is a member")?;
+    let mut client = cluster.client()?;
     let (key, range_end) = (key(KEYS), key(KEYS + leases));
     let count =
         RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
