@@ -38,7 +38,7 @@ pub(crate) struct System {
     pub(crate) version: String,
     /// Whether the members write a continuous backup, to a folder beside their data.
     pub(crate) has_backup: bool,
-    /// In addition to those that every run gives it.
+    /// Flags for the program, in addition to its addresses and folders.
     pub(crate) flags: Vec<String>,
 }
 

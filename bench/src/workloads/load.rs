@@ -128,7 +128,7 @@ impl Load {
     }
 
     async fn wait_for_deployments(&self) -> anyhow::Result<()> {
-        // Old pods, and those that are missing; more than any of that if the change was not seen yet.
+        // Counts old and missing pods, plus a penalty until the controller has observed the change.
         let distance = |deployment: &Value| {
             let status = &deployment["status"];
             let [all, updated, available] = ["replicas", "updatedReplicas", "availableReplicas"]

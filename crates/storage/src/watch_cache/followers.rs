@@ -2,7 +2,7 @@
 //!
 //! Scheduler and controllers share the processors with the writers. One that fell out of the history would list again,
 //! and in a large cluster it would fall out again before the list is read. Invariants: a writer waits at most
-//! `WAIT_MAX`, and not at all for a watcher that has stopped reading. Watchers in other processes delay nobody.
+//! `WAIT_MAX`, and not at all for a watcher that has stopped reading. No writer waits for a remote watcher.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
