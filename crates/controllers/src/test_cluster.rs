@@ -317,6 +317,7 @@ impl TestCluster {
 
     fn plan(&mut self, task: Task) {
         let failure = self.failures.remove(&task);
+        let failed_before = failure.is_some();
         let context = Context { cache: &self.cache, now: self.now, failure: failure.as_ref() };
         let plan = self.controllers[task.0].plan(&context, &task.1);
         if let Some(wake_ms) = plan.wake_ms {
@@ -328,7 +329,11 @@ impl TestCluster {
             self.check_fields(&action);
             if let Err(failure) = self.execute(action) {
                 self.failures.insert(task.clone(), failure);
-                self.dirty.insert(task);
+                if failed_before {
+                    self.wakes.insert(task, self.now.ms + 1000);
+                } else {
+                    self.dirty.insert(task);
+                }
                 return;
             }
         }
@@ -442,8 +447,9 @@ fn home(kind: Kind) -> &'static str {
     if kind.resource().namespaced { "d" } else { "" }
 }
 
+/// This cluster refuses nothing, so each failure is a conflict.
 fn failure(verb: Verb, message: &str) -> Failure {
-    Failure { verb, message: message.to_owned(), conflict: verb == Verb::Update }
+    Failure { verb, message: message.to_owned(), conflict: true }
 }
 
 /// A workload with one container.

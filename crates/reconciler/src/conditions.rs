@@ -78,8 +78,8 @@ pub fn set(conditions: &mut Vec<Value>, mut condition: Value) {
         return conditions.push(condition);
     };
     let since = Condition::of(known).last_transition_time();
-    if Condition::of(known).status() == new.status() && since.is_set() {
-        ConditionMut::of(&mut condition).last_transition_time().set(since.text());
+    if Condition::of(known).status() == new.status() {
+        ConditionMut::of(&mut condition).last_transition_time().set_json(since.json().clone());
     }
     *known = condition;
 }

@@ -55,18 +55,20 @@ impl Plan {
         self.actions.extend(actions);
     }
 
-    /// Writes the status if the plan is idle. If the last plan was refused, it is written before the actions, so
-    /// that it is also current while a quota or a policy refuses them.
+    /// Writes the status if the plan is idle. If the last plan was refused, or a name was taken, it is written before
+    /// the actions, so that it is also current while they fail. They run even if it is the status that is refused.
     pub fn set_status_if_idle_or_refused<'a>(
         &mut self,
         last_failure: Option<&Failure>,
         object: impl HasStatus<'a>,
         status: impl FnOnce() -> Value,
     ) {
-        if self.is_idle() || last_failure.is_some_and(|failure| !failure.conflict) {
+        if self.is_idle()
+            || last_failure.is_some_and(|failure| !failure.conflict || failure.verb == Verb::Create)
+        {
             let actions = std::mem::take(&mut self.actions);
             self.set_status(object, status());
-            self.actions.extend(actions);
+            self.push_regardless(actions);
         }
     }
 }

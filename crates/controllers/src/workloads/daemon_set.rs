@@ -161,16 +161,20 @@ fn plan(backoff: &FailedPodsBackoff, context: &Context<'_>, key: &Key) -> Plan {
     }
     let mut plan = Plan::default();
     let mut changes = state.manage(backoff, &mut plan);
+    let mut waits_for_node = false;
     if changes.is_empty() {
-        changes = state.update();
+        match state.update() {
+            Some(update) => changes = update,
+            None => waits_for_node = true,
+        }
     }
-    let is_idle = changes.is_empty();
     plan.actions.extend(changes.nodes.iter().take(BURST_MAX).map(|node| state.create(node)));
     plan.push_regardless(changes.pods.iter().take(BURST_MAX).map(|pod| state.delete(*pod)).collect());
-    plan.set_status_if_idle_or_refused(context.failure, set, || state.status());
-    if is_idle {
+    // Revisions are deleted only if nothing has failed, and deletions of pods follow also a creation that has.
+    if !waits_for_node && (changes.nodes.is_empty() || changes.pods.is_empty()) {
         plan.actions.extend(revisions::clean_up(set, &revisions, &members));
     }
+    plan.set_status_if_idle_or_refused(context.failure, set, || state.status());
     if let Some(seconds) =
         pods::next_available_in_s(state.pods(), set.spec().min_ready_seconds(), context.now)
     {

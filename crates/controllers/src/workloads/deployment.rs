@@ -179,7 +179,7 @@ fn shrink_old_sets(context: &Context<'_>, rollout: &Rollout<'_>, current: Replic
     if shrinking.is_empty() || context.failure.is_some_and(|failure| !failure.conflict) {
         status::sync(&mut plan, context.now, rollout, true);
     }
-    plan.actions.extend(shrinking);
+    plan.push_regardless(shrinking);
     plan
 }
 
@@ -199,7 +199,9 @@ fn create(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
     let prefix = deployment.meta().name();
     let name =
         format!("{}-{hash}", prefix.get(..pod_template::NAME_LENGTH_MAX - 1 - hash.len()).unwrap_or(prefix));
-    if context.cache.get::<ReplicaSet>(deployment.meta().namespace(), &name).is_some() {
+    // Admission may refuse the set before its name is looked at; only the API server's answer counts as a collision.
+    let was_taken = context.failure.is_some_and(|failure| failure.verb == Verb::Create && failure.conflict);
+    if was_taken && context.cache.contains(Kind::ReplicaSet, deployment.meta().namespace(), &name) {
         // Another template has the same hash, or the set has another owner.
         let mut counted = deployment.to_json();
         DeploymentMut::of(&mut counted).status().collision_count().set(collisions + 1);

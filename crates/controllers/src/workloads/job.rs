@@ -180,8 +180,9 @@ fn plan(backoffs: &Backoffs, context: &Context<'_>, key: &Key) -> Plan {
     }
     let (pods, now) = (dependents.members, context.now);
     let active: Vec<Pod<'_>> = pods.iter().copied().filter(|pod| pod.is_active()).collect();
-    let mut state = JobState { job, tally: Tally::of(job, &pods), pods, active, refused_ready: 0, now };
-    let completion = completion::of(job, &state.tally, &state.pods, now);
+    let tally = Tally::of(job, &pods);
+    let completion = completion::of(job, &tally, &pods, now);
+    let mut state = JobState { job, tally, pods, active, refused_ready: 0, ends: completion.is_some(), now };
     let is_refused = context.failure.is_some_and(|failure| failure.verb == Verb::Delete && !failure.conflict);
     if is_refused {
         let unwanted = if completion.is_some() { state.active.clone() } else { state.superfluous() };
@@ -203,9 +204,13 @@ fn plan(backoffs: &Backoffs, context: &Context<'_>, key: &Key) -> Plan {
         None => {
             state.count(None, &mut plan);
             if !job.is_terminating() {
+                // Pods are created and deleted also while the status, or the removal of a finalizer, is refused.
+                if context.failure.is_some_and(|failure| failure.verb == Verb::Update && !failure.conflict) {
+                    plan.push(Action::Regardless);
+                }
                 state.manage(backoffs, &mut plan);
             }
-            if let Some(deadline_s) = completion::deadline_s(job) {
+            if let Some(deadline_s) = completion::deadline_s(job, now) {
                 plan.wake_in_s(deadline_s.saturating_sub(now.wall_s));
             }
         }
@@ -220,6 +225,8 @@ struct JobState<'a> {
     active: Vec<Pod<'a>>,
     /// Ready pods whose deletion is refused. As in upstream, they are not counted as ready.
     refused_ready: usize,
+    /// It has succeeded or failed, even if its status cannot say so yet.
+    ends: bool,
     tally: Tally<'a>,
     now: Now,
 }
@@ -259,9 +266,9 @@ impl<'a> JobState<'a> {
             active.iter().filter(|pod| pod.is_ready()).count().saturating_sub(self.refused_ready),
         ));
         fields.terminating().set(to_i64(self.stopping().count() + deleted));
-        // A job that has ended needs a start, unless it had nothing to do.
-        let starts =
-            !self.is_suspended() || completion.is_some() && all_ended && job.spec().completions() != Some(0);
+        let starts = !self.is_suspended();
+        // The API server refuses the end of a job without a start, unless it had nothing to do.
+        let may_end = starts || job.status().start_time().is_set() || job.spec().completions() == Some(0);
         match job.status().start_time().option() {
             Some(started) => fields.start_time().set(started.text()),
             None if starts => fields.start_time().set(self.now.text()),
@@ -270,8 +277,8 @@ impl<'a> JobState<'a> {
         let mut known = job.copy_conditions();
         let mut events = Vec::new();
         match completion {
-            Some(completion) => completion.write(&mut status, &mut known, all_ended, self.now),
-            None if job.is_terminating() => {}
+            Some(completion) => completion.write(&mut status, &mut known, all_ended && may_end, self.now),
+            None if job.is_terminating() || self.ends => {}
             None => events.extend(self.suspend(&mut status, &mut known)),
         }
         JobStatusMut::of(&mut status).conditions().set_json(known.into());

@@ -105,7 +105,7 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
         let pod = Arc::new(pod_template::new_pod(set.spec().template(), owner));
         let report = Report::creates(owner, "pod");
         let create = || Action::create(Kind::Pod, pod.clone()).reported(report.clone());
-        plan.actions.extend(std::iter::repeat_with(create).take(amount));
+        plan.push_regardless(std::iter::repeat_with(create).take(amount).collect());
     } else {
         let mut candidates = active;
         let related = related_pods_by_node(cache, owner);
@@ -113,7 +113,7 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
             (pods::deletion_cost(pod), Reverse(related.get(pod.spec().node_name()).copied()))
         });
         let delete = |pod: Pod<'_>| Action::delete(pod).reported(Report::deletes(owner, "pod"));
-        plan.actions.extend(candidates.into_iter().take(amount).map(delete));
+        plan.push_regardless(candidates.into_iter().take(amount).map(delete).collect());
     }
     plan
 }

@@ -122,6 +122,10 @@ struct Batch {
     claims: Vec<Action>,
     pods: Vec<Action>,
     events: Vec<Action>,
+    /// Of pods that have ended.
+    deletions: Vec<Action>,
+    /// Creations of pods whose name another pod has. They fail, so they come last.
+    taken: Vec<Action>,
 }
 
 fn plan(context: &Context<'_>, key: &Key) -> Plan {
@@ -136,6 +140,12 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         pods::next_available_in_s(pods.iter().copied(), set.spec().min_ready_seconds(), now)
     {
         plan.wake_in_s(seconds);
+    }
+    // A set that is being deleted adopts nothing, and its status is not written while a revision waits for that.
+    let has_orphans =
+        |selector| !cache.orphans_matching::<ControllerRevision>(&key.namespace, &selector).is_empty();
+    if set.is_terminating() && controller_ref::Owner::selector(set).is_some_and(has_orphans) {
+        return plan;
     }
     // The garbage collector is deleting or orphaning the revisions, so no new one is made.
     if ["foregroundDeletion", "orphan"].iter().any(|name| set.meta().has_finalizer(name))
@@ -238,8 +248,14 @@ impl<'a> SetState<'a> {
                     None => self.create_replica(context, ordinal, &mut batch),
                 });
             }
-            writes += batch.pods.len();
-            plan.actions.extend(batch.events.into_iter().chain(batch.claims).chain(batch.pods));
+            writes += batch.pods.len() + batch.deletions.len();
+            // The ordinals of a batch do not wait for each other, so what was refused comes last.
+            let is_refused = context.failure.is_some_and(|failure| failure.verb == Verb::Delete);
+            let (first, last) =
+                if is_refused { (Vec::new(), batch.deletions) } else { (batch.deletions, Vec::new()) };
+            plan.actions.extend(
+                [batch.events, first, batch.claims, batch.pods, last, batch.taken].into_iter().flatten(),
+            );
             match progress {
                 Progress::Blocked => return false,
                 Progress::Waits if self.is_ordered() => return false,
@@ -278,20 +294,25 @@ impl<'a> SetState<'a> {
             batch.events.push(fail(format!("pvc {claim} is being deleted")));
             return Progress::Blocked;
         }
+        let report = self.report("Create", name, ("SuccessfulCreate", "FailedCreate"));
+        let create = Action::create(Kind::Pod, pod).reported(report);
+        if !is_taken || refusal.is_some() {
+            batch.events.extend(self.identity.warn_of_other_controllers(ordinal, None));
+            batch.claims.extend(self.identity.claim_owners(ordinal, None, false));
+        }
         if is_taken {
+            // Admission may refuse it first, which the set reports.
+            batch.taken.push(create);
             return Progress::Blocked;
         }
-        batch.events.extend(self.identity.warn_of_other_controllers(ordinal, None));
-        batch.claims.extend(self.identity.claim_owners(ordinal, None, false));
-        let report = self.report("Create", name, ("SuccessfulCreate", "FailedCreate"));
-        batch.pods.push(Action::create(Kind::Pod, pod).reported(report));
+        batch.pods.push(create);
         Progress::Waits
     }
 
     fn keep_replica(&self, context: &Context<'_>, ordinal: i64, pod: Pod<'_>, batch: &mut Batch) -> Progress {
         if pod.is_finished() {
             // Its successor is created when it is gone.
-            batch.pods.extend((!pod.is_terminating()).then(|| self.delete(pod)));
+            batch.deletions.extend((!pod.is_terminating()).then(|| self.delete(pod)));
             return Progress::Waits;
         }
         let (is_pending, waits) =

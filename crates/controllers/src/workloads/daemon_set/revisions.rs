@@ -56,6 +56,7 @@ pub(super) fn clean_up(set: DaemonSet<'_>, revisions: &Revisions<'_>, pods: &[Po
     let surplus = old.clone().count().saturating_sub(limit);
     old.filter(|revision| !used.contains(history::hash_of(*revision)))
         .take(surplus)
+        .filter(|revision| !revision.is_terminating())
         .map(Action::delete)
         .collect()
 }

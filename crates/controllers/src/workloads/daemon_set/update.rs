@@ -35,14 +35,14 @@ impl<'a> SetState<'a> {
         old.into_iter().skip(kept_old).chain(new.into_iter().skip(1)).collect()
     }
 
-    /// Replaces pods of older templates.
-    pub(super) fn update(&self) -> Changes<'a> {
+    /// Replaces pods of older templates. `None` while the update waits for a node that does not exist.
+    pub(super) fn update(&self) -> Option<Changes<'a>> {
         if !self.rolls() {
-            return Changes::default();
+            return Some(Changes::default());
         }
         let desired = to_i64(self.nodes.values().filter(|node| node.should_run).count());
         match self.surge_max(desired) {
-            0 => self.delete_first(desired),
+            0 => Some(self.delete_first(desired)),
             surge_max => self.start_beside(desired, surge_max),
         }
     }
@@ -84,7 +84,7 @@ impl<'a> SetState<'a> {
         changes
     }
 
-    fn start_beside(&self, desired: i64, surge_max: i64) -> Changes<'a> {
+    fn start_beside(&self, desired: i64, surge_max: i64) -> Option<Changes<'a>> {
         let (mut changes, mut room, mut available) = (Changes::default(), surge_max, 0);
         // Nodes whose old pod serves, and such pods on nodes that get no new one.
         let (mut waiting, mut without_successor) = (Vec::new(), Vec::new());
@@ -94,7 +94,7 @@ impl<'a> SetState<'a> {
             match (pair, should_run) {
                 (Some((None, _)), _) => {}
                 // The update waits until the node returns or its pod is collected.
-                (Some((Some(_), None)), None) => return Changes::default(),
+                (Some((Some(_), None)), None) => return None,
                 (Some((Some(_), None)), Some(true)) if serves => waiting.push(name),
                 (Some((Some(_), None)), Some(true)) => changes.nodes.push(name),
                 (Some((Some(old), None)), Some(false)) if serves => without_successor.push(old),
@@ -107,6 +107,6 @@ impl<'a> SetState<'a> {
         changes
             .pods
             .extend(without_successor.into_iter().take(usize::try_from(available - desired).unwrap_or(0)));
-        changes
+        Some(changes)
     }
 }

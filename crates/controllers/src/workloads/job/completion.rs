@@ -46,7 +46,7 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) ->
     if tally.failed > limit || restarted > 0 && restarted >= limit {
         return failure("BackoffLimitExceeded", "Job has reached the specified backoff limit");
     }
-    if deadline_s(job).is_some_and(|deadline_s| deadline_s <= now.wall_s) {
+    if deadline_s(job, now).is_some_and(|deadline_s| deadline_s <= now.wall_s) {
         return failure("DeadlineExceeded", "Job was active longer than specified deadline");
     }
     if is_indexed(job)
@@ -60,11 +60,11 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) ->
 }
 
 /// The time at which a running job fails.
-pub(super) fn deadline_s(job: Job<'_>) -> Option<i64> {
-    // Earlier releases kept the start of a suspended job, so it counts only once the job is resumed.
-    let runs = job.spec().suspend() != Some(true) && !job.is_true("Suspended");
-    let started_s = job.status().start_time().unix_s().filter(|_| runs)?;
-    Some(started_s.saturating_add(job.spec().active_deadline_seconds()?))
+pub(super) fn deadline_s(job: Job<'_>, now: Now) -> Option<i64> {
+    let limit_s = job.spec().active_deadline_seconds().filter(|_| job.spec().suspend() != Some(true))?;
+    // Earlier releases kept the start of a suspended job; it starts anew when it is resumed.
+    let started_s = job.status().start_time().unix_s().filter(|_| !job.is_true("Suspended"));
+    Some(started_s.unwrap_or(now.wall_s).saturating_add(limit_s))
 }
 
 /// Restarts of containers, which count as failures for `restartPolicy: OnFailure`.

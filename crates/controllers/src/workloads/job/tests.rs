@@ -56,6 +56,7 @@ fn jobs_end_as_their_pods_do() {
             json!({"simulation.binnacle.dev/run-seconds": "1000"}),
             "FailureTarget Failed succeeded=0 failed=1",
         ),
+        (json!({"activeDeadlineSeconds": 0}), json!({}), "FailureTarget Failed succeeded=0 failed=0"),
         (
             json!({"completions": 2, "parallelism": 2, "completionMode": "Indexed", "backoffLimitPerIndex": 1}),
             fails,
