@@ -28,6 +28,8 @@ use scale::{ScaleError, Workload};
 const EVICTION_S_MAX: i64 = 120;
 /// Retry interval until the kinds that the server supports are known.
 const SERVED_MS: u64 = 1000;
+/// Retry interval while the scale of a workload cannot be read.
+const SCALE_RETRY_S: i64 = 10;
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "disruption-controller",
@@ -98,8 +100,11 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let served = cache.served.clone();
     plan.push(Action::live_with("get the scale of workloads", move |access| async move {
         let namespace = meta::of(&state.budget).namespace();
-        let found = scale::replicas(&access.client, &served, namespace, others).await?;
+        let found = scale::replicas(&access.client, &served, namespace, others).await;
         let mut plan = Plan::default();
+        if matches!(found, Err(ScaleError::Request(_))) {
+            plan.wake_in_s(SCALE_RETRY_S);
+        }
         state.write(&mut plan, found.map(|found| replicas + found));
         for action in std::mem::take(&mut plan.actions) {
             match action {

@@ -9,6 +9,7 @@ mod metric_spec;
 mod metrics_client;
 mod replica_calculator;
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,8 +73,12 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
         return Plan { actions: Vec::new(), wake_ms: Some(SERVED_MS) };
     }
     let target = scaler.spec().scale_target_ref();
+    // The version does not count: it may be one that is no longer served.
+    let is_target = |resource: &&ApiResource| {
+        resource.kind == target.kind() && resource.group == group(target.api_version())
+    };
     let evaluation = Evaluation {
-        target: cache.served.find_kind(target.api_version(), target.kind()).cloned(),
+        target: cache.served.resources.iter().find(is_target).cloned(),
         conditions: scaler.copy_conditions(),
         scaler: cache.share(scaler),
         key: key.clone(),
@@ -156,7 +161,13 @@ impl Evaluation {
             return Ok(());
         }
 
-        Kind::HorizontalPodAutoscaler.api(client).update_status(&known.with_status(status)).await.map(drop)
+        let written =
+            Kind::HorizontalPodAutoscaler.api(client).update_status(&known.with_status(status)).await;
+        if let Some(error) = written.as_ref().err().filter(|error| !error.is_conflict()) {
+            let (kind, reason) = (EventType::Warning, "FailedUpdateStatus".into());
+            Event { regarding: self.scaler, kind, reason, text: error.to_string() }.record(recorder);
+        }
+        written.map(drop)
     }
 
     fn api(&self, client: &Client) -> Option<Api> {
@@ -219,9 +230,10 @@ impl Evaluation {
                     self.set("AbleToScale", "True", step.able.0, step.able.1);
                     self.set("ScalingLimited", step.limited.0, step.limited.1, step.limited.2);
                     wanted = step.size;
-                    why = match recommendation.replicas > current {
-                        true => format!("{} above target", recommendation.metric),
-                        false => "All metrics below target".to_owned(),
+                    why = match recommendation.replicas.cmp(&current) {
+                        Ordering::Greater => format!("{} above target", recommendation.metric),
+                        Ordering::Less => "All metrics below target".to_owned(),
+                        Ordering::Equal => String::new(),
                     };
                 }
                 Err(error) => {

@@ -27,6 +27,8 @@ pub(super) enum ScaleError {
     NoScale(String),
     #[error("found no controllers for pod {0:?}")]
     NoController(String),
+    #[error(transparent)]
+    Request(#[from] Error),
 }
 
 impl Workload {
@@ -49,33 +51,33 @@ async fn has_scale(client: &Client, resource: &ApiResource) -> Result<bool, Erro
     Ok(APIResourceList::of(&document).resources().iter().any(|known| known.name() == scale))
 }
 
-/// The sum of the replicas of workloads, each given with one of its pods. The inner error is for the budget's status.
+/// The sum of the replicas of workloads, each given with one of its pods.
 pub(super) async fn replicas(
     client: &Client,
     served: &Served,
     namespace: &str,
     workloads: BTreeMap<Workload, String>,
-) -> Result<Result<i64, ScaleError>, Error> {
+) -> Result<i64, ScaleError> {
     let mut replicas = 0;
     for (workload, pod) in workloads {
         let Some(resource) = served.find_kind(&workload.api_version, &workload.kind) else {
             let Workload { api_version, kind, .. } = workload;
-            return Ok(Err(ScaleError::UnknownKind { api_version, kind }));
+            return Err(ScaleError::UnknownKind { api_version, kind });
         };
         let api = client.api(&resource.group, &resource.version, &resource.plural).namespace(namespace);
         let scale: Value = match api.get_subresource(&workload.name, "scale").await {
             Ok(scale) => scale,
-            Err(error) if !error.is_not_found() => return Err(error),
+            Err(error) if !error.is_not_found() => return Err(error.into()),
             Err(_) if has_scale(client, resource).await? => Value::Null, // the workload is gone
             Err(_) => {
                 let name = format!("{}.{}", resource.plural, resource.group);
-                return Ok(Err(ScaleError::NoScale(name.trim_end_matches('.').to_owned())));
+                return Err(ScaleError::NoScale(name.trim_end_matches('.').to_owned()));
             }
         };
         if meta::of(&scale).uid() != workload.uid {
-            return Ok(Err(ScaleError::NoController(pod)));
+            return Err(ScaleError::NoController(pod));
         }
         replicas += Scale::of(&scale).spec().replicas();
     }
-    Ok(Ok(replicas))
+    Ok(replicas)
 }

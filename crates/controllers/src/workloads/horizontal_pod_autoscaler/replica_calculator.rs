@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use apimachinery::amounts::{self, Amounts, Side};
 use apimachinery::views::Quantity;
 use apimachinery::views::autoscalingv2::{HPAScalingRules, HorizontalPodAutoscaler};
 use apimachinery::views::corev1::Pod;
@@ -80,8 +81,9 @@ pub(super) enum CalculationError {
 
 /// The ratios of usage to target that change nothing: `spec.behavior` may set a tolerance for each direction.
 pub(super) fn tolerated(scaler: HorizontalPodAutoscaler<'_>) -> RangeInclusive<f64> {
-    let tolerance =
-        |rules: HPAScalingRules<'_>| rules.tolerance().amount().map_or(TOLERANCE, |set| set.to_f64());
+    let tolerance = |rules: HPAScalingRules<'_>| {
+        rules.tolerance().amount().map_or(TOLERANCE, |set| set.as_approximate_float())
+    };
     let behavior = scaler.spec().behavior();
     1.0 - tolerance(behavior.scale_down())..=1.0 + tolerance(behavior.scale_up())
 }
@@ -112,20 +114,18 @@ fn requests(
 
 fn request(pod: Pod<'_>, container: &str, resource: &str) -> Result<i64, CalculationError> {
     let (spec, name) = (pod.spec(), || pod.meta().name().to_owned());
+    if container.is_empty() && !spec.resources().requests().is_empty() {
+        let mut total = amounts::of_spec(pod.json(), Side::Requests);
+        total.add(&Amounts::read(spec.overhead().json()));
+        let missing = || CalculationError::MissingPodRequest { resource: resource.to_owned(), pod: name() };
+        return total.get(resource).map(|amount| amount.to_millis()).ok_or_else(missing);
+    }
     let sidecars =
         spec.init_containers().iter().filter(|container| container.restart_policy() == Some("Always"));
     let all = spec.containers().iter().chain(sidecars);
     let amounts: Vec<_> = (all.filter(|known| container.is_empty() || known.name() == container))
         .map(|known| known.resources().requests().get(resource).map(millis).ok_or(known.name()))
         .collect();
-    if container.is_empty() && !spec.resources().requests().is_empty() {
-        let of_containers = amounts.into_iter().flatten().reduce(i64::saturating_add);
-        let amount = spec.resources().requests().get(resource).map(millis).or(of_containers);
-        return amount.ok_or_else(|| CalculationError::MissingPodRequest {
-            resource: resource.to_owned(),
-            pod: name(),
-        });
-    }
     if amounts.is_empty() {
         return Err(CalculationError::NoContainer { container: container.to_owned(), pod: name() });
     }
@@ -359,6 +359,21 @@ mod tests {
                 "{pods}"
             );
         }
+    }
+
+    #[test]
+    fn a_pod_with_requests_of_its_own_counts_with_its_overhead_and_its_init_containers() {
+        let memory = |amount: &str| json!([{"name": "c", "resources": {"requests": {"memory": amount}}}]);
+        let pod = json!({"spec": {"resources": {"requests": {"cpu": "200m"}}, "overhead": {"cpu": "50m"},
+                                  "containers": memory("1"), "initContainers": memory("3")}});
+        let requests = ["cpu", "memory"].map(|resource| request(Pod::of(&pod), "", resource).unwrap());
+        assert_eq!(requests, [250, 3000]);
+    }
+
+    #[test]
+    fn a_tolerance_includes_its_bound() {
+        let scaler = json!({"spec": {"behavior": {"scaleDown": {"tolerance": "700m"}}}});
+        assert!(tolerated(HorizontalPodAutoscaler::of(&scaler)).contains(&ratio(3, 10)));
     }
 
     #[test]
