@@ -36,6 +36,7 @@ const RESOURCES: &[Resource] = &[
     namespaced("Endpoints", "v1", "endpoints"),
     namespaced("Event", "v1", "events"),
     namespaced("ExternalMetricValue", "external.metrics.k8s.io/v1beta1", "queue"),
+    namespaced("Fleet", "example.net/v1", "fleets"),
     namespaced("HorizontalPodAutoscaler", "autoscaling/v2", "horizontalpodautoscalers"),
     namespaced("Job", "batch/v1", "jobs"),
     cluster_wide("Namespace", "v1", "namespaces"),

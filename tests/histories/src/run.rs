@@ -24,7 +24,7 @@ use crate::observer::{Observation, Observer, objects};
 use crate::recording::{RecordedStep, Recording};
 use crate::resources::Resource;
 use crate::scores::{SCORES, Scores};
-use crate::step::{Action, Request, Step, Verb};
+use crate::step::{Action, REQUEST, Request, Step, Verb};
 
 const HISTORIES_AT_ONCE: usize = 8;
 /// Controllers that have not come to rest after this time never will.
@@ -237,8 +237,10 @@ impl Cluster {
                 let Err(error) = request.send(&self.client, history).await else { continue };
                 let Some(status) = error.status() else { bail!("{history}: {text}: {error}") };
                 // The kubelet comes too late for a pod that a controller has just deleted.
-                if matches!(action, Action::Request(_)) {
-                    let key = format!("Request/{}.{number}", running.recording.steps.len());
+                if matches!(action, Action::Request(_))
+                    && !step.undetermined.iter().any(|kind| kind == REQUEST)
+                {
+                    let key = format!("{REQUEST}/{}.{number}", running.recording.steps.len());
                     self.observer(history, |observer| observer.state.insert(key, json!(status.code)));
                 }
             }

@@ -12,6 +12,8 @@ use crate::resources::Resource;
 
 /// Stands for all kinds in [`Step::undetermined`].
 pub(crate) const EVERYTHING: &str = "*";
+/// In [`Step::undetermined`]: the codes with which the step's requests are refused.
+pub(crate) const REQUEST: &str = "Request";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Step {

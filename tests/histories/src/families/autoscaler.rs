@@ -54,7 +54,8 @@ fn generate(scene: &mut Scene) {
     let Some(scaler) = scene.get(KIND, NAME) else {
         (0..2).for_each(|ordinal| measure_pod(scene, ordinal));
         measure_queue(scene);
-        let spec = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": TARGET, "name": NAME},
+        let version = scene.pick(&["apps/v1", "apps/v1", "apps/v1beta2"]);
+        let spec = json!({"scaleTargetRef": {"apiVersion": version, "kind": TARGET, "name": NAME},
                           "minReplicas": 1 + scene.below(2), "maxReplicas": 2 + scene.below(5), "metrics": metrics(scene)});
         return scene.create(KIND, NAME, json!({"spec": spec}));
     };
@@ -119,7 +120,7 @@ fn measure_pod(scene: &mut Scene, ordinal: usize) {
 }
 
 fn measure_queue(scene: &mut Scene) {
-    let object = json!({"metricName": "queue", "timestamp": "<t-60>", "value": scene.pick(&["0", "5", "10", "21", "45"])});
+    let object = json!({"metricName": "queue", "timestamp": "<t-60>", "value": scene.pick(&["0", "3", "5", "10", "21", "45"])});
     scene.send([Request::with_object(Verb::Apply, "ExternalMetricValue", "one", object)]);
 }
 

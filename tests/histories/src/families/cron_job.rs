@@ -19,6 +19,8 @@ fn generate(scene: &mut Scene) {
     }
     let Some(cron) = scene.get(KIND, NAME) else { return create(scene) };
     match scene.below(28) {
+        // A restart would start the Job at once. Upstream fails when a time whose Job exists becomes due again.
+        0..=9 if MANAGER.restarts.contains(&scene.number) => {}
         0..=9 => become_due(scene),
         10..=15 => change_fate(scene, &[Fate::Exited(0), Fate::Exited(0), Fate::Exited(1)]),
         16 => change_spec(scene, KIND, json!({"suspend": cron["spec"]["suspend"] != true})),

@@ -1,5 +1,6 @@
 //! A DaemonSet on up to three nodes of its own.
 
+use apimachinery::meta;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -11,9 +12,17 @@ use crate::step::Action;
 pub(super) const FAMILY: Family = Family { name: "daemon-set", manager: &MANAGER, steps: 30, generate };
 
 const KIND: &str = "DaemonSet";
+const HASH: &str = "controller-revision-hash";
 const REVISION: &str = "ControllerRevision";
 
 fn generate(scene: &mut Scene) {
+    // The revision that loses its last pod first is deleted, so pods of several revisions end one by one.
+    let stopping: Vec<Value> = scene.all("Pod").into_iter().filter(kubelet::is_stopping).collect();
+    if let Some(first) = stopping.first().filter(|_| !scene.all("Pod").iter().any(kubelet::is_new))
+        && stopping.iter().any(|pod| meta::of(pod).label(HASH) != meta::of(first).label(HASH))
+    {
+        return scene.send(kubelet::finish(first));
+    }
     if run_kubelet(
         scene,
         &[Fate::Unbound, Fate::Unready, Fate::Ready, Fate::Available, Fate::Available, Fate::Available],
@@ -40,7 +49,7 @@ fn generate(scene: &mut Scene) {
             let spec = pod_spec(scene);
             change_spec(scene, KIND, json!({"template": {"spec": spec}}));
         }
-        27 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods"]),
+        27 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "UPDATE.daemonsets.status"]),
         28 => {
             let mut pod = template();
             let letter = scene.pick(&["a", "b", "c"]);
@@ -156,7 +165,7 @@ fn disturb_revision(scene: &mut Scene) {
         0 => scene.delete(REVISION, name, "Background"),
         1 => orphan(scene, REVISION, &revision),
         2 => relabel(scene, REVISION, &revision),
-        3 => scene.patch(REVISION, name, json!({"metadata": {"labels": {"controller-revision-hash": null}}})),
+        3 => scene.patch(REVISION, name, json!({"metadata": {"labels": {HASH: null}}})),
         _ => {
             // As from a backup. Upstream compares the data byte by byte, and has written it with sorted keys.
             let mut data = revision["data"].clone();

@@ -25,6 +25,14 @@ fn generate(scene: &mut Scene) {
         let fate = scene.pick(FATES);
         return scene.send(kubelet::set_fate(&pod, fate));
     }
+    // While its new set is refused, the status of a recreated Deployment stays as it was before the last pod ended.
+    let is_recreated =
+        scene.get(KIND, NAME).is_some_and(|known| known["spec"]["strategy"]["type"] == "Recreate");
+    if let Some(pod) =
+        scene.all("Pod").into_iter().find(|pod| refuses && is_recreated && kubelet::is_stopping(pod))
+    {
+        return scene.send(kubelet::finish(&pod));
+    }
     if run_kubelet(scene, FATES) {
         return;
     }

@@ -111,7 +111,8 @@ fn evict(scene: &mut Scene) {
     }
 }
 
-/// A pod without a controller, or with one that is gone, unknown, or has no scale. A finalizer keeps it.
+/// A pod without a controller, or with one that is gone, unknown, or has no scale or one that cannot be read. A
+/// finalizer keeps it.
 fn add_foreign_pod(scene: &mut Scene) {
     let mut pod = template();
     pod["metadata"]["labels"]["app"] = json!("other");
@@ -119,12 +120,17 @@ fn add_foreign_pod(scene: &mut Scene) {
     if scene.all("Pod").iter().any(|pod| name_of(pod).starts_with("stray")) {
         return;
     }
+    let name = format!("fleet-{}", scene.number);
     let owner = scene.one_of(json!([
         null,
         {"apiVersion": "example.com/v1", "kind": "Unknown", "name": "one", "uid": "u", "controller": true},
         {"apiVersion": "v1", "kind": "Namespace", "name": scene.namespace, "uid": namespace["metadata"]["uid"],
          "controller": true},
-        {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "gone", "uid": "u", "controller": true}]));
+        {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "gone", "uid": "u", "controller": true},
+        {"apiVersion": "example.net/v1", "kind": "Fleet", "name": name, "uid": "u", "controller": true}]));
+    if owner["kind"] == "Fleet" {
+        scene.create("Fleet", &name, json!({"spec": {}}));
+    }
     if !owner.is_null() {
         pod["metadata"]["ownerReferences"] = json!([owner]);
         pod["metadata"]["finalizers"] = json!(["example.com/hold"]);

@@ -32,6 +32,8 @@ const MANAGER: Manager = Manager {
 const RESTART: usize = 9;
 const SLICE: &str = "EndpointSlice";
 const MANUAL: &str = "manual";
+const REFUSED: &str = "refused";
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MODE: &str = "service.kubernetes.io/topology-mode";
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -65,6 +67,16 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
             .any(|text| key.contains(text))
     {
         return None;
+    }
+    // The API server deletes the Endpoints with their Service. Upstream creates them again if it sees that first.
+    for name in [NAME, REFUSED] {
+        if key == format!("Endpoints/{name} removed") {
+            value = json!(true);
+        }
+    }
+    for path in ["/metadata/uid", "/metadata/ownerReferences/0/uid"] {
+        let is_counted = |uid: &str| uid.starts_with("<uid:Endpoints/") && !uid.contains(MANUAL);
+        value.pointer_mut(path).filter(|uid| uid.as_str().is_some_and(is_counted)).map(Value::take);
     }
     if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.get_mut("annotations").and_then(Value::as_object_mut).and_then(|all| all.remove(TRIGGERED));
@@ -198,7 +210,7 @@ fn change_service(scene: &mut Scene) {
             return scene.patch("Service", "zoned", json!({"metadata": {"annotations": {MODE: mode}}}));
         }
         2 => {
-            json!({"metadata": {"labels": {"tier": scene.one_of(json!([null, "a", "b"])), "kubernetes.io/service-name": "other"}}})
+            json!({"metadata": {"labels": {"tier": scene.one_of(json!([null, "a", "b"])), SERVICE_NAME: "other"}}})
         }
         3 | 4 => {
             json!({"spec": {"ports": scene.one_of(json!([two_ports, [{"port": 80, "targetPort": 81}]]))}})
@@ -254,14 +266,28 @@ fn subsets(scene: &mut Scene) -> Value {
 }
 
 fn disturb_slice(scene: &mut Scene) {
-    let is_simple = |slice: &Value| meta::of(slice).label("kubernetes.io/service-name") != Some("named");
+    let is_simple = |slice: &Value| meta::of(slice).label(SERVICE_NAME) != Some("named");
     let Some(slice) = scene.any(SLICE, is_simple) else { return };
     let patch = match scene.below(3) {
-        0 => return scene.delete(SLICE, name_of(&slice), "Background"),
+        0 => return delete_slice(scene, &slice),
         1 => json!({"metadata": {"labels": {"extra": "x"}}}),
         _ => json!({"endpoints": null}),
     };
     scene.patch(SLICE, name_of(&slice), patch);
+}
+
+/// Upstream overlooks the deletion of a slice that it has not written since it started.
+fn delete_slice(scene: &mut Scene, slice: &Value) {
+    scene.delete(SLICE, name_of(slice), "Background");
+    if let Some(service) = meta::of(slice).label(SERVICE_NAME).filter(|_| scene.number > RESTART) {
+        scene.undetermined(SLICE);
+        scene.then();
+        scene.patch(
+            "Service",
+            service,
+            json!({"metadata": {"annotations": {"poked": scene.number.to_string()}}}),
+        );
+    }
 }
 
 /// Of `zoned`, whose labels are to reach its Endpoints and its slice.
@@ -283,9 +309,9 @@ fn refuse_update(scene: &mut Scene) {
 fn refuse_creation(scene: &mut Scene) {
     workloads::set_refusal(scene, Some("CREATE.endpointslices"));
     scene.then();
-    scene.create("Service", "refused", json!({"spec": {"selector": {"app": "none"}, "clusterIP": "None"}}));
+    scene.create("Service", REFUSED, json!({"spec": {"selector": {"app": "none"}, "clusterIP": "None"}}));
     scene.then();
-    scene.delete("Service", "refused", "Background");
+    scene.delete("Service", REFUSED, "Background");
     scene.then();
     workloads::set_refusal(scene, None);
 }

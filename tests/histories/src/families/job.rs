@@ -49,8 +49,6 @@ fn generate(scene: &mut Scene) {
             };
             scene.send(kubelet::set_fate(&pod, Fate::Exited(0)));
         }
-        // Upstream cannot end a Job that fails while it is suspended.
-        21..=23 if scene.all("Pod").iter().any(kubelet::is_stopping) => {}
         21..=23 => change_spec(scene, KIND, json!({"suspend": spec["suspend"] != true})),
         // Pods that restart in place are in no fixed order.
         24..=26 if !restarts_in_place => resize(scene, spec),
@@ -58,7 +56,7 @@ fn generate(scene: &mut Scene) {
             change_spec(scene, KIND, json!({"activeDeadlineSeconds": 1}));
             scene.wait_s(1);
         }
-        28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods"]),
+        28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "UPDATE.jobs.status"]),
         29..=31 => disturb(scene),
         32 | 33 if !restarts_in_place => add_stray(scene, spec),
         34 => delete_owner(scene, KIND, &job),
@@ -72,7 +70,7 @@ fn create(scene: &mut Scene) {
         "parallelism": 1 + scene.below(3), "backoffLimit": scene.pick(&[0, 1, 2, 6]), 
         "suspend": scene.all("Pod").is_empty() && scene.chance(10),
         "completions": scene.one_of(json!([completions, completions, completions, null])),
-        "activeDeadlineSeconds": scene.one_of(json!([null, 90000])),
+        "activeDeadlineSeconds": scene.one_of(json!([null, null, null, null, 90000, 90000, 90000, 0])),
         "podReplacementPolicy": scene.one_of(json!([null, "Failed"])), "template": template()});
     spec["template"]["spec"]["restartPolicy"] = json!("Never");
     if scene.chance(50) {

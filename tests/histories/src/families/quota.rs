@@ -23,9 +23,11 @@ const MANAGER: Manager = Manager {
 const KIND: &str = "ResourceQuota";
 const COUNTED: [&str; 5] = ["ConfigMap", "PersistentVolumeClaim", "Pod", "ResourceClaim", "Service"];
 
-/// Services get their addresses and ports by chance.
+/// Services get their addresses and ports by chance, and kube-apiserver may look for an address before it is stored.
 pub(super) fn without_services(key: String, value: Value) -> Option<(String, Value)> {
-    (!key.starts_with("Service/") || key.contains(' ')).then_some((key, value))
+    let is_chance =
+        key.starts_with("Service/") && (!key.contains(' ') || key.contains(" ClusterIPNotAllocated: "));
+    (!is_chance).then_some((key, value))
 }
 
 fn generate(scene: &mut Scene) {

@@ -39,7 +39,7 @@ fn generate(scene: &mut Scene) {
         10..=12 => disturb_pod(scene),
         13 => add_stray_pod(scene, template()),
         14 | 15 => set_deletion_cost(scene),
-        16 | 17 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods"]),
+        16 | 17 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "UPDATE.replicasets.status"]),
         18 => {
             let seconds = scene.pick(&[0, MIN_READY_S]);
             change_spec(scene, kind, json!({"minReadySeconds": seconds}));

@@ -24,9 +24,12 @@ const FATES: &[Fate] = &[
 ];
 
 fn generate(scene: &mut Scene) {
-    let is_foreign = |pod: &Value| kubelet::is_stopping(pod) && pod["metadata"]["ownerReferences"].is_null();
+    // Upstream only retries while a pod of another owner has the name of one of its own.
+    let uid = scene.get(KIND, NAME).unwrap_or_default()["metadata"]["uid"].take();
+    let is_foreign = |pod: &Value| pod["metadata"]["ownerReferences"][0]["uid"] != uid;
+    let foreign: Vec<Value> = scene.all("Pod").into_iter().filter(is_foreign).collect();
     if run_kubelet(scene, FATES) {
-        if scene.all("Pod").iter().any(is_foreign) {
+        if foreign.iter().any(kubelet::is_stopping) {
             then_poke(scene);
         }
         return;
@@ -49,8 +52,7 @@ fn generate(scene: &mut Scene) {
         18 | 19 => change_fate(scene, &[Fate::Unready, Fate::Exited(0), Fate::Exited(1)]),
         20..=22 => {
             disturb_pod(scene);
-            // Upstream only retries while a pod of another owner has the name of one of its own.
-            if scene.all("Pod").iter().any(|pod| pod["metadata"]["ownerReferences"].is_null()) {
+            if !foreign.is_empty() {
                 then_poke(scene);
             }
         }
@@ -66,7 +68,14 @@ fn generate(scene: &mut Scene) {
             let start = scene.below(3);
             change_spec(scene, KIND, json!({"ordinals": {"start": start}}));
         }
-        28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "CREATE.persistentvolumeclaims"]),
+        28 => {
+            let writes =
+                ["CREATE.pods", "DELETE.pods", "CREATE.persistentvolumeclaims", "UPDATE.statefulsets.status"];
+            toggle_refusal(scene, &writes);
+            if !foreign.is_empty() && !is_refusing(scene) {
+                then_poke(scene);
+            }
+        }
         29 | 30 => disturb_claim(scene),
         31 if scene.is_determined("ControllerRevision") => disturb_revision(scene),
         31 => {}

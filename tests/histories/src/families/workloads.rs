@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::family::{Manager, Program, Scene};
 use crate::kubelet::{self, Fate};
-use crate::step::{Action, EVERYTHING, Request, Verb};
+use crate::step::{Action, EVERYTHING, REQUEST, Request, Verb};
 
 /// Of the workload, and the label `app` of its pods.
 pub(super) const NAME: &str = "web";
@@ -46,7 +46,7 @@ pub(super) const MANAGER: Manager = Manager {
         "ReplicationController",
         "StatefulSet",
     ],
-    setup: refusal_policy,
+    setup,
     blur,
     // The Job controller collects changes for a second.
     quiet_ms: 1500,
@@ -76,6 +76,22 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     // Any of several budgets may be chosen.
     let key = key.split(" Chose ").next()?.to_owned();
     (!is_update && !is_missing).then_some((key, value))
+}
+
+/// With a custom kind that has a scale.
+fn setup() -> Vec<Request> {
+    let scale = json!({"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"});
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let version = json!({"name": "v1", "served": true, "storage": true, "schema": schema, "subresources": {"scale": scale}});
+    let spec = json!({"group": "example.net", "scope": "Namespaced", "names": {"plural": "fleets", "kind": "Fleet"},
+                      "versions": [version]});
+    let definition = Request::with_object(
+        Verb::Create,
+        "CustomResourceDefinition",
+        "fleets.example.net",
+        json!({"spec": spec}),
+    );
+    refusal_policy().into_iter().chain([definition]).collect()
 }
 
 pub(super) fn refusal_policy() -> Vec<Request> {
@@ -200,7 +216,13 @@ pub(super) fn disturb_pod(scene: &mut Scene) {
     match scene.below(8) {
         0..=2 => delete_pod(scene, &pod),
         3 | 4 => relabel(scene, "Pod", &pod),
-        5 => orphan(scene, "Pod", &pod),
+        5 => {
+            orphan(scene, "Pod", &pod);
+            // Upstream does not tell the former owner of a pod that is being deleted.
+            if is_terminating(&pod) {
+                then_poke(scene);
+            }
+        }
         6 => scene.patch("Pod", name_of(&pod), json!({"metadata": {"labels": {"tier": null}}})),
         _ => toggle_hold(scene, "Pod", &pod),
     }
@@ -216,6 +238,8 @@ pub(super) fn add_stray_pod(scene: &mut Scene, pod: Value) {
 pub(super) fn then_poke(scene: &mut Scene) {
     scene.undetermined(EVERYTHING);
     scene.then();
+    // A retry may have deleted an owner already.
+    scene.undetermined(REQUEST);
     for kind in OWNERS {
         for owner in scene.all(kind) {
             scene.patch(

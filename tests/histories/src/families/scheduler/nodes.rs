@@ -70,7 +70,8 @@ fn allocatable(scene: &mut Scene) -> Value {
 pub(super) fn change(scene: &mut Scene) {
     let count = scene.all("Node").len();
     let Some(node) = scene.any("Node", |_| true).filter(|_| count > 4 || scene.chance(75)) else {
-        return create(scene, 10 + scene.number);
+        create(scene, 10 + scene.number);
+        return then_touch_nodes(scene, None);
     };
     let is_avoided =
         |pod: &Value| pod["status"]["conditions"].to_string().contains("existing pods anti-affinity");
@@ -79,11 +80,26 @@ pub(super) fn change(scene: &mut Scene) {
         0 | 1 if scene.any("Pod", is_avoided).is_some() => return,
         0 | 1 => json!({"metadata": {"labels": labels(scene)}}),
         2 | 3 => json!({"spec": {"taints": taints(scene), "unschedulable": null}}),
-        4 => return scene.send([Request::removal("Node", &node)]),
+        4 => {
+            scene.send([Request::removal("Node", &node)]);
+            return then_touch_nodes(scene, Some(&node));
+        }
         _ => {
             let status = json!({"allocatable": allocatable(scene)});
             return scene.patch_status("Node", name_of(&node), status);
         }
     };
     scene.patch("Node", name_of(&node), patch);
+}
+
+/// For each node, kube-scheduler counts the nodes that share its images only when that node changes.
+fn then_touch_nodes(scene: &mut Scene, deleted: Option<&Value>) {
+    scene.then();
+    for node in scene.all("Node").iter().filter(|node| Some(*node) != deleted) {
+        scene.patch(
+            "Node",
+            name_of(node),
+            json!({"metadata": {"annotations": {"touched": scene.number.to_string()}}}),
+        );
+    }
 }
