@@ -33,6 +33,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 /// needs; members of all releases count the same.
 const KEY_MEMORY_BYTES: u64 = 128;
 const STATE_MEMORY_BYTES: u64 = 48;
+/// A compaction examines so many keys in the time in which it removes one state and its record.
+const KEYS_PER_REMOVAL: usize = 32;
 
 /// The result of one change of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,10 +125,25 @@ pub(crate) struct Cursor<'a> {
     end: Option<&'a [u8]>,
 }
 
+/// Numbers of keys: all, and those that existed at a revision.
+pub(crate) struct Passed {
+    pub(crate) keys: usize,
+    pub(crate) live: i64,
+}
+
 impl Cursor<'_> {
     /// The key of the history that `next` has returned last. Keys are only decoded for callers that ask.
     pub(crate) fn key(&mut self) -> &[u8] {
         self.keys.at(self.positions.start - 1)
+    }
+
+    /// For callers that only count: if the history that `next` has returned last begins a block of the range that has
+    /// not changed since `main`, passes the whole block.
+    #[inline]
+    pub(crate) fn pass_block(&mut self, main: i64) -> Option<Passed> {
+        let live = self.block.live_at(main).filter(|_| self.positions == (1..self.block.len()))?;
+        self.positions.start = self.positions.end;
+        Some(Passed { keys: self.block.len(), live: live as i64 })
     }
 
     /// Where the range ends in the current block.
@@ -272,7 +289,8 @@ impl Index {
     }
 
     /// Removes states that are unreachable after a compaction at `revision`, from the first key at or after `from`,
-    /// until about `work_max` keys and states were handled. Calls `dropped` for each state, oldest first for each key.
+    /// until about `work_max` states were removed, or many times as many keys were examined.
+    /// Calls `dropped` for each state, oldest first for each key.
     /// Returns the key at which to continue, or `None` at the end.
     pub(crate) fn compact(
         &mut self,
@@ -283,18 +301,18 @@ impl Index {
     ) -> Option<Box<[u8]>> {
         let (first, block) = self.block(from);
         let (first, mut start) = (first.to_vec(), block.find(from).position);
-        let (mut work, mut next, mut shrunk) = (0, None, Vec::new());
+        let (mut examined, mut removed, mut next, mut shrunk) = (0, 0, None, Vec::new());
         for (bound, block) in self.blocks.range_mut::<[u8], _>((Included(&first[..]), Unbounded)) {
             let (mut counts, mut keys) = ([0; KEYS_MAX], block.keys());
             let states_before = self.counts.states;
             for (position, count) in counts[..block.len()].iter_mut().enumerate().skip(start) {
                 let history = block.history(position);
-                let allowed = work_max.saturating_sub(work);
+                let allowed = work_max.saturating_sub(removed + examined / KEYS_PER_REMOVAL);
                 for state in history.unreachable(revision).take(allowed) {
                     dropped(state);
                     *count += 1;
                 }
-                work += 1 + *count;
+                (examined, removed) = (examined + 1, removed + *count);
                 self.counts.states -= *count as u64;
                 if *count == history.len() {
                     self.counts.keys -= 1;

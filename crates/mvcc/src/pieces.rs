@@ -286,6 +286,13 @@ impl KeySpace {
                 cursor.phase = Phase::Look(starting_at(rest, Bytes::copy_from_slice(keys.key())));
                 return Ok(());
             }
+            let only_counts =
+                cursor.query.count_only || matches!(cursor.found, Found::InOrder) && cursor.more();
+            if only_counts && let Some(passed) = keys.pass_block(cursor.revision) {
+                taking.piece.examined += passed.keys;
+                cursor.count += passed.live;
+                continue;
+            }
             taking.piece.examined += 1;
             let Some(state) = history.at(cursor.revision).filter(State::is_live) else { continue };
             cursor.count += 1;

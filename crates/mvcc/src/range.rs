@@ -68,6 +68,13 @@ impl KeySpace {
         let mut found: Vec<(Vec<u8>, State)> = Vec::new();
         let mut keys = self.index.range(&query.range);
         while let Some(history) = keys.next() {
+            if found.len() >= collect_max
+                && let Some(passed) = keys.pass_block(at)
+            {
+                work.keys(passed.keys)?;
+                count += passed.live;
+                continue;
+            }
             work.keys(1)?;
             let Some(state) = history.at(at).filter(State::is_live) else { continue };
             count += 1;

@@ -48,6 +48,10 @@ pub(super) struct Block {
     /// In the order of keys, those of a key in the order of revisions.
     states: States,
     len: u8,
+    /// The keys whose latest state is no deletion.
+    live: u8,
+    /// No state has a later main revision.
+    newest: i64,
     /// The position of each key's first state.
     starts: [u8; KEYS_MAX],
 }
@@ -65,7 +69,14 @@ pub(super) struct Place {
 
 impl Default for Block {
     fn default() -> Block {
-        Block { keys: Vec::new(), states: States::default(), len: 0, starts: [0; KEYS_MAX] }
+        Block {
+            keys: Vec::new(),
+            states: States::default(),
+            len: 0,
+            live: 0,
+            newest: 0,
+            starts: [0; KEYS_MAX],
+        }
     }
 }
 
@@ -80,6 +91,12 @@ impl Block {
         let is_last = position + 1 == self.len();
         let end = if is_last { self.states.len() } else { usize::from(self.starts[position + 1]) };
         History { states: &self.states, start: usize::from(self.starts[position]), end }
+    }
+
+    /// The number of keys that existed at `main`, unless one has changed since.
+    #[inline]
+    pub(super) fn live_at(&self, main: i64) -> Option<usize> {
+        (self.newest <= main).then_some(usize::from(self.live))
     }
 
     pub(super) fn keys(&self) -> Keys<'_> {
@@ -124,6 +141,8 @@ impl Block {
             (false, true) => usize::from(self.starts[position]),
             (false, false) => self.states.len(),
         };
+        self.live -= u8::from(place.is_found && self.history(position).latest().is_live());
+        self.note_latest(state);
         if !place.is_found {
             self.insert_key(place, key);
             self.starts.copy_within(position..len, position + 1);
@@ -132,6 +151,11 @@ impl Block {
         }
         self.states.insert(at, state, checksum);
         self.starts[position + 1..usize::from(self.len)].iter_mut().for_each(|start| *start += 1);
+    }
+
+    fn note_latest(&mut self, state: State) {
+        self.live += u8::from(state.is_live());
+        self.newest = self.newest.max(state.revision.main);
     }
 
     fn insert_key(&mut self, place: &Place, key: &[u8]) {
@@ -241,6 +265,7 @@ impl Builder {
         block.starts[usize::from(block.len)] = start(block.states.len());
         block.len += 1;
         states.for_each(|(state, checksum)| block.states.insert(block.states.len(), state, checksum));
+        block.note_latest(block.history(block.len() - 1).latest());
     }
 
     /// Returns a copy: an allocator may keep the spare capacity of a buffer that is shrunk.
@@ -248,7 +273,7 @@ impl Builder {
         let block = Block { keys: self.block.keys.clone(), states: self.block.states.fitted(), ..self.block };
         self.block.keys.clear();
         self.block.states.clear();
-        self.block.len = 0;
+        (self.block.len, self.block.live, self.block.newest) = (0, 0, 0);
         self.last_key.clear();
         block
     }

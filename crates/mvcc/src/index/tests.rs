@@ -154,6 +154,20 @@ impl Pair {
             assert_eq!(history.at(main), states.rfind(|state| state.revision.main <= main));
         }
         assert!(cursor.next().is_none());
+        self.check_count(range, main);
+        self.check_count(range, i64::MAX);
+    }
+
+    fn check_count(&self, range: &KeyRange, main: i64) {
+        let is_live = |history: &History<'_>| history.at(main).is_some_and(|state| state.is_live());
+        let (mut cursor, mut keys, mut live) = (self.index.range(range), 0, 0);
+        while let Some(history) = cursor.next() {
+            let passed =
+                cursor.pass_block(main).unwrap_or(Passed { keys: 1, live: is_live(&history).into() });
+            (keys, live) = (keys + passed.keys, live + passed.live as usize);
+        }
+        let all = || self.index.range(range);
+        assert_eq!((keys, live), (all().count(), all().filter(is_live).count()));
     }
 
     fn check_all(&self) {
