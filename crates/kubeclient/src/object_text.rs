@@ -67,7 +67,10 @@ impl ObjectText {
             return Ok(tree);
         }
         let rest = json::text::without(&self.0, &["metadata", "managedFields"]);
-        let mut object: Value = serde_json::from_slice(rest.as_deref().unwrap_or(&self.0))?;
+        let text = rest.as_deref().unwrap_or(&self.0);
+        // The first makes smaller trees; the second reads deeper ones, and names an error.
+        let mut object =
+            json::decode(text).map(|(tree, _)| tree).or_else(|_| serde_json::from_slice(text))?;
         if rest.is_none()
             && let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut)
         {

@@ -5,9 +5,12 @@
 //! use.
 //! Not here: receiving events (engine/informers.rs).
 
+mod summary;
+mod terms;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use apimachinery::Value;
 use apimachinery::meta::{self, Meta};
@@ -18,9 +21,16 @@ use apimachinery::views::discoveryv1::EndpointSlice;
 use apimachinery::views::storagev1::VolumeAttachment;
 use kubeclient::{ObjectText, Served};
 
+use self::summary::Facts;
+use self::terms::{
+    FINISHED, SELECTOR_PREFIX, ZONE_PREFIX, claim_term, handle_term, label_term, orphan_term, selector_term,
+    terms,
+};
 use crate::kinds::{self, Kind};
 use crate::object::{Key, Object};
-use crate::pods::PodExt;
+
+pub use self::summary::PodSummary;
+pub use self::terms::SERVICE_NAME;
 
 /// Below this text size, decoded objects are kept even if no plan uses them.
 const RESTING_BYTES_MAX: usize = 256 << 10;
@@ -43,14 +53,18 @@ struct Store {
     /// All changes up to this resource version have arrived.
     revision: u64,
     synced: bool,
-    /// Text size of the decoded objects.
+    /// The decoded objects, and the size of their texts.
+    decoded: Mutex<BTreeSet<Key>>,
     trees_bytes: AtomicUsize,
     reads: AtomicUsize,
 }
 
 #[derive(Debug)]
 struct Entry {
+    key: Key,
     text: ObjectText,
+    /// Only pods have them.
+    facts: Option<Box<Facts>>,
     tree: OnceLock<Arc<Value>>,
     /// Used since decoded objects were last dropped.
     was_used: AtomicBool,
@@ -107,6 +121,8 @@ impl Cache {
             known = wanted.into_iter().map(|term| store.add_to_index(&term, &key)).collect();
         }
         let entry = Entry {
+            key: key.clone(),
+            facts: (kind == Kind::Pod).then(|| Box::new(Facts::of(Pod::of(object)))),
             // A plan is likely to read what has just changed.
             tree: if store.synced { object.clone().into() } else { OnceLock::new() },
             was_used: AtomicBool::new(store.synced),
@@ -116,7 +132,9 @@ impl Cache {
             text,
             seen_ms,
         };
-        *store.trees_bytes.get_mut() += entry.tree_bytes();
+        if entry.tree.get().is_some() {
+            store.count_tree(&entry);
+        }
         store.objects.entry(key.namespace).or_default().insert(key.name, entry);
     }
 
@@ -158,18 +176,17 @@ impl Cache {
     }
 
     fn drop_unused_trees(&mut self) {
-        for store in self.stores.iter_mut().filter(|store| store.trees_bytes.load(Ordering::Relaxed) > 0) {
-            let mut left = 0;
-            for entry in store.objects.values_mut().flat_map(BTreeMap::values_mut) {
-                if entry.tree.get().is_none() {
-                    continue;
+        for Store { objects, decoded, trees_bytes, .. } in &mut self.stores {
+            decoded.get_mut().unwrap_or_else(PoisonError::into_inner).retain(|key| {
+                let entry = objects.get_mut(&key.namespace).and_then(|names| names.get_mut(&key.name));
+                let Some(entry) = entry else { return false };
+                let was_used = std::mem::take(entry.was_used.get_mut());
+                if !was_used {
+                    entry.tree.take();
+                    *trees_bytes.get_mut() -= entry.text.size_bytes();
                 }
-                match std::mem::take(entry.was_used.get_mut()) {
-                    true => left += entry.text.size_bytes(),
-                    false => drop(entry.tree.take()),
-                }
-            }
-            store.trees_bytes = AtomicUsize::new(left);
+                was_used
+            });
         }
     }
 
@@ -260,8 +277,7 @@ impl Cache {
         namespace: &str,
     ) -> impl Iterator<Item = T> + use<'a, T> {
         let store = self.store(T::KIND);
-        let names = store.objects.get(namespace).into_iter().flat_map(BTreeMap::values);
-        names.map(|entry| view(store.tree(entry)))
+        store.in_namespace(namespace).map(|entry| view(store.tree(entry)))
     }
 
     fn indexed<'a, T: Object<'a>>(&'a self, term: &str) -> impl Iterator<Item = T> + use<'a, T> {
@@ -323,9 +339,24 @@ impl Cache {
         self.indexed(&format!("node/{node}"))
     }
 
+    /// The pods that a namespaced `owner` controls.
+    pub fn summaries_of<'a>(&'a self, owner: Meta<'_>) -> impl Iterator<Item = PodSummary<'a>> + use<'a> {
+        let store = self.store(Kind::Pod);
+        let entries = store.indexed(&format!("owner/{}/{}", owner.namespace(), owner.uid()));
+        entries.filter_map(|entry| PodSummary::of(store, entry))
+    }
+
     /// Pods of a namespace that a selector matches.
+    pub fn summaries_matching<'a>(
+        &'a self,
+        namespace: &str,
+        selector: &LabelSelector,
+    ) -> Vec<PodSummary<'a>> {
+        self.pods_under(namespace, selector, None).collect()
+    }
+
     pub fn pods_matching<'a>(&'a self, namespace: &str, selector: &LabelSelector) -> Vec<Pod<'a>> {
-        self.matching(namespace, selector, |_| true)
+        self.pods_under(namespace, selector, None).map(PodSummary::pod).collect()
     }
 
     /// Objects of a namespace that a selector matches and nobody controls.
@@ -334,31 +365,67 @@ impl Cache {
         namespace: &str,
         selector: &LabelSelector,
     ) -> Vec<T> {
-        self.matching(namespace, selector, |entry| !entry.is_controlled)
+        if T::KIND == Kind::Pod {
+            let pods = self.pods_under(namespace, selector, Some(orphan_term(namespace)));
+            return pods.map(|pod| T::of(pod.pod().json())).collect();
+        }
+        let store = self.store(T::KIND);
+        let orphans = store.in_namespace(namespace).filter(|entry| !entry.is_controlled);
+        orphans
+            .map(|entry| store.tree(entry))
+            .filter(|object| selector.matches_object(object))
+            .map(view)
+            .collect()
     }
 
-    fn matching<'a, T: Object<'a>>(
+    /// Pods of a namespace that a selector matches, and that have the index term `required`.
+    fn pods_under<'a>(
         &'a self,
         namespace: &str,
         selector: &LabelSelector,
-        is_wanted: impl Fn(&&Entry) -> bool,
-    ) -> Vec<T> {
-        let store = self.store(T::KIND);
+        required: Option<String>,
+    ) -> impl Iterator<Item = PodSummary<'a>> {
+        let store = self.store(Kind::Pod);
         let is_exact = |operator| matches!(operator, Operator::Equals | Operator::DoubleEquals);
-        // Only the labels of pods are indexed. The rarest one leaves the fewest pods to check.
-        let exact =
-            selector.requirements().iter().filter(|one| T::KIND == Kind::Pod && is_exact(one.operator()));
-        let rarest = exact
-            .map(|exact| {
-                label_term(namespace, exact.key(), exact.values().first().map_or("", String::as_str))
-            })
-            .min_by_key(|term| store.index.get(term.as_str()).map_or(0, BTreeSet::len));
+        let exact = selector.requirements().iter().filter(|one| is_exact(one.operator()));
+        let labels = exact.map(|exact| {
+            label_term(namespace, exact.key(), exact.values().first().map_or("", String::as_str))
+        });
+        // The rarest term leaves the fewest pods to check.
+        let rarest = labels.chain(required.clone()).min_by_key(|term| store.count(term));
         let entries: Vec<&Entry> = match rarest {
             Some(term) => store.indexed(&term).collect(),
-            None => store.objects.get(namespace).into_iter().flat_map(BTreeMap::values).collect(),
+            None => store.in_namespace(namespace).collect(),
         };
-        let trees = entries.into_iter().filter(is_wanted).map(|entry| store.tree(entry));
-        trees.filter(|object| selector.matches_object(object)).map(view).collect()
+        let has_required = move |entry: &&Entry| {
+            required.as_deref().is_none_or(|required| entry.terms.iter().any(|term| &**term == required))
+        };
+        let pods = entries.into_iter().filter(has_required).filter_map(|entry| PodSummary::of(store, entry));
+        pods.filter(|pod| pod.is_selected_by(selector))
+    }
+
+    /// Services that have a selector, which matches this pod. Decodes none.
+    pub fn services_selecting(&self, pod: Meta<'_>) -> impl Iterator<Item = &Key> {
+        let store = self.store(Kind::Service);
+        let mut matches = BTreeMap::<&Key, usize>::new();
+        for (key, value) in pod.labels() {
+            let services = store.index.get(selector_term(pod.namespace(), key, value).as_str());
+            services.into_iter().flatten().for_each(|service| *matches.entry(service).or_default() += 1);
+        }
+        let size = |service: &Key| {
+            let terms =
+                store.entry(&service.namespace, &service.name).into_iter().flat_map(|entry| &entry.terms);
+            terms.filter(|term| term.starts_with(SELECTOR_PREFIX)).count()
+        };
+        matches
+            .into_iter()
+            .filter(move |(service, count)| size(service) == *count)
+            .map(|(service, _)| service)
+    }
+
+    /// Does not decode the node.
+    pub fn zone_of(&self, node: &str) -> Option<&str> {
+        self.store(Kind::Node).entry("", node)?.terms.iter().find_map(|term| term.strip_prefix(ZONE_PREFIX))
     }
 
     /// Pods that have ended.
@@ -367,7 +434,7 @@ impl Cache {
     }
 
     pub fn finished_pods_count(&self) -> usize {
-        self.store(Kind::Pod).index.get(FINISHED).map_or(0, BTreeSet::len)
+        self.store(Kind::Pod).count(FINISHED)
     }
 }
 
@@ -389,13 +456,30 @@ impl Store {
         keys.filter_map(|key| self.entry(&key.namespace, &key.name))
     }
 
+    fn count(&self, term: &str) -> usize {
+        self.index.get(term).map_or(0, BTreeSet::len)
+    }
+
+    fn in_namespace<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.objects.get(namespace).into_iter().flat_map(BTreeMap::values)
+    }
+
     fn tree<'a>(&self, entry: &'a Entry) -> &'a Arc<Value> {
         entry.was_used.store(true, Ordering::Relaxed);
-        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.count_read();
         entry.tree.get_or_init(|| {
-            self.trees_bytes.fetch_add(entry.text.size_bytes(), Ordering::Relaxed);
+            self.count_tree(entry);
             entry.text.tree()
         })
+    }
+
+    fn count_read(&self) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn count_tree(&self, entry: &Entry) {
+        self.trees_bytes.fetch_add(entry.text.size_bytes(), Ordering::Relaxed);
+        self.decoded.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.key.clone());
     }
 
     /// Shares the texts that the store has already.
@@ -410,7 +494,9 @@ impl Store {
     /// Leaves the index as it is.
     fn take(&mut self, key: &Key) -> Option<Entry> {
         let entry = self.objects.get_mut(&key.namespace)?.remove(&key.name)?;
-        *self.trees_bytes.get_mut() -= entry.tree_bytes();
+        if self.decoded.get_mut().unwrap_or_else(PoisonError::into_inner).remove(key) {
+            *self.trees_bytes.get_mut() -= entry.text.size_bytes();
+        }
         Some(entry)
     }
 
@@ -431,62 +517,6 @@ impl Store {
             }
         }
     }
-}
-
-impl Entry {
-    fn tree_bytes(&self) -> usize {
-        self.tree.get().map_or(0, |_| self.text.size_bytes())
-    }
-}
-
-/// The index terms of an object.
-fn terms(kind: Kind, object: &Value) -> Vec<String> {
-    let meta = meta::of(object);
-    let owner = meta.controller().map(|owner| format!("owner/{}/{}", meta.namespace(), owner.uid));
-    let mut terms: Vec<String> = owner.into_iter().collect();
-    if kind == Kind::PersistentVolumeClaim {
-        let volume = PersistentVolumeClaim::of(object).spec().volume_name();
-        terms.extend((!volume.is_empty()).then(|| format!("volume/{volume}")));
-    }
-    if kind == Kind::PersistentVolume {
-        let claim = PersistentVolume::of(object).spec().claim_ref().option();
-        terms.extend(claim.map(|claim| claim_term(claim.namespace(), claim.name())));
-        let volume = PersistentVolume::of(object);
-        terms.extend(volume.spec().csi().is_set().then(|| handle_term(volume)));
-    }
-    if kind == Kind::VolumeAttachment {
-        let spec = VolumeAttachment::of(object).spec();
-        terms.push(format!("node/{}", spec.node_name()));
-        terms.extend(spec.source().persistent_volume_name().map(|volume| format!("volume/{volume}")));
-    }
-    if kind == Kind::EndpointSlice {
-        terms.extend(meta.label(SERVICE_NAME).map(|name| label_term(meta.namespace(), SERVICE_NAME, name)));
-    }
-    if kind == Kind::Pod {
-        let node = Pod::of(object).spec().node_name();
-        terms.extend((!node.is_empty()).then(|| format!("node/{node}")));
-        terms.extend(Pod::of(object).claims().map(|claim| claim_term(meta.namespace(), &claim)));
-        terms.extend(Pod::of(object).is_finished().then(|| FINISHED.to_owned()));
-        terms.extend(meta.labels().map(|(key, value)| label_term(meta.namespace(), key, value)));
-    }
-    terms
-}
-
-const FINISHED: &str = "finished";
-/// The label of an EndpointSlice that names its Service.
-pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
-
-fn claim_term(namespace: &str, name: &str) -> String {
-    format!("claim/{namespace}/{name}")
-}
-
-fn handle_term(volume: PersistentVolume<'_>) -> String {
-    let source = volume.spec().csi();
-    format!("handle/{}/{}", source.driver(), source.volume_handle())
-}
-
-fn label_term(namespace: &str, key: &str, value: &str) -> String {
-    format!("label/{namespace}/{key}={value}")
 }
 
 #[cfg(test)]
@@ -523,6 +553,37 @@ mod tests {
         cache.remove(Kind::Pod, &pod("a", "n2", "db", "o1", 4).tree());
         assert_eq!(names(cache.pods_on("n2")), "");
         assert_eq!(names(cache.all()), "b");
+    }
+
+    #[test]
+    fn pods_and_their_services_find_each_other_without_trees() {
+        let mut cache = Cache::default();
+        let mut apply = |kind, name: &str, labels: Value, spec: Value| {
+            let object =
+                json!({"metadata": {"name": name, "namespace": "d", "labels": labels}, "spec": spec});
+            cache.apply(kind, ObjectText::of(&Arc::new(object.clone())), 0);
+            object
+        };
+        let pod = apply(Kind::Pod, "a", json!({"x.io/app": "web", "app": "", "tier": "1"}), json!({}));
+        apply(Kind::Pod, "b", json!({"apple": "web"}), json!({}));
+        for (name, selector) in [
+            ("both", json!({"tier": "1", "x.io/app": "web"})),
+            ("empty-value", json!({"app": ""})),
+            ("half", json!({"tier": "1", "app": "web"})),
+            ("none", json!({})),
+        ] {
+            apply(Kind::Service, name, json!({}), json!({"selector": selector}));
+        }
+        let services: Vec<&str> = cache.services_selecting(meta::of(&pod)).map(|key| &*key.name).collect();
+        assert_eq!(services, ["both", "empty-value"]);
+        for (selector, expected) in
+            [("x.io/app=web", "a"), ("app", "a"), ("!app", "b"), ("app=web", ""), ("tier notin (2)", "ab")]
+        {
+            let pods = cache.summaries_matching("d", &LabelSelector::parse(selector).unwrap());
+            assert_eq!(pods.iter().map(|pod| &*pod.key().name).collect::<String>(), expected, "{selector}");
+        }
+        assert_eq!(cache.trees_bytes(), 0);
+        assert_eq!(names(cache.orphans_matching("d", &LabelSelector::parse("tier=1").unwrap())), "a");
     }
 
     #[test]

@@ -40,6 +40,9 @@ const WORKERS_MAX: usize = 64;
 /// Number of plans and events that are processed before other tasks of the thread can run.
 const PLANS_AT_ONCE: usize = 64;
 const EVENTS_AT_ONCE: usize = 1024;
+/// After plans that have read so many objects, events come first. Otherwise large plans would keep the caches behind,
+/// and would be made for states that are outdated already.
+const READS_AT_ONCE: usize = 128;
 
 /// Decoded objects that no plan has used for this time are dropped.
 const TREES_IDLE: Duration = Duration::from_secs(5);
@@ -230,7 +233,11 @@ impl Engine {
 
     /// Makes plans for keys that are ready. Returns `true` if there may be more.
     fn begin_plans(&mut self) -> bool {
+        let reads_at_first = self.cache.reads();
         for _ in 0..PLANS_AT_ONCE {
+            if self.cache.reads().wrapping_sub(reads_at_first) >= READS_AT_ONCE {
+                break;
+            }
             if self.running.len() >= WORKERS_MAX {
                 return false;
             }

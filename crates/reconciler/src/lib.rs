@@ -15,7 +15,7 @@ pub mod object;
 mod plan;
 mod pods;
 
-pub use cache::{Cache, PendingWrite, SERVICE_NAME};
+pub use cache::{Cache, PendingWrite, PodSummary, SERVICE_NAME};
 pub use controller::{Change, Context, Controller, Stateless, Versions};
 pub use engine::run;
 pub use kinds::Kind;
@@ -28,7 +28,7 @@ pub mod prelude {
 
     pub use crate::conditions::HasConditions;
     pub use crate::object::{HasStatus, Key, Object};
-    pub use crate::pods::PodExt;
+    pub use crate::pods::{PodExt, PodState};
     pub use crate::{
         Action, After, Cache, Change, Context, Controller, Kind, Now, Plan, Precondition, Report, Stateless,
     };

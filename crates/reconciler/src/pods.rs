@@ -6,23 +6,29 @@ use apimachinery::views::corev1::Pod;
 use crate::conditions::HasConditions;
 use crate::object::Object;
 
-pub trait PodExt: Copy {
+/// What both a pod and its summary tell.
+pub trait PodState: Copy {
     /// The pod has ended and will not run again.
     fn is_finished(self) -> bool;
 
     /// Whether the pod counts for its controller: it is neither finished nor being deleted.
     fn is_active(self) -> bool;
 
+    fn is_ready(self) -> bool;
+
+    /// When its condition `Ready` changed last.
+    fn ready_changed_s(self) -> Option<i64>;
+}
+
+pub trait PodExt: Copy {
     /// The pod needs its volumes no more: it is finished, or is being deleted and has no running container.
     fn has_stopped(self) -> bool;
-
-    fn is_ready(self) -> bool;
 
     /// Names of the PersistentVolumeClaims that the pod uses.
     fn claims(self) -> impl Iterator<Item = String>;
 }
 
-impl PodExt for Pod<'_> {
+impl PodState for Pod<'_> {
     fn is_finished(self) -> bool {
         matches!(self.status().phase(), "Succeeded" | "Failed")
     }
@@ -31,6 +37,16 @@ impl PodExt for Pod<'_> {
         !self.is_finished() && !self.is_terminating()
     }
 
+    fn is_ready(self) -> bool {
+        self.is_true("Ready")
+    }
+
+    fn ready_changed_s(self) -> Option<i64> {
+        self.condition("Ready")?.last_transition_time().unix_s()
+    }
+}
+
+impl PodExt for Pod<'_> {
     fn has_stopped(self) -> bool {
         let status = self.status();
         let lists = [
@@ -42,10 +58,6 @@ impl PodExt for Pod<'_> {
         self.is_finished()
             || self.is_terminating()
                 && states.all(|state| state.terminated().is_set() || state.waiting().is_set())
-    }
-
-    fn is_ready(self) -> bool {
-        self.is_true("Ready")
     }
 
     fn claims(self) -> impl Iterator<Item = String> {

@@ -11,19 +11,20 @@ mod packing;
 mod writes;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use apimachinery::Value;
-use apimachinery::views::corev1::{Node, Pod, Service};
+use apimachinery::views::corev1::{Node, Service};
 use apimachinery::views::discoveryv1::{EndpointMut, EndpointSlice, EndpointSliceMut};
 use parking_lot::Mutex;
 use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
-use reconciler::{Failure, Verb};
+use reconciler::{Failure, PodSummary, Verb};
 use serde_json::json;
 
 use self::packing::{Draft, Groups};
 use self::writes::{Writes, known_slices, new_slice, services_named};
-use super::endpoints::{self, host_name, target};
+use super::endpoints::{self, target};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -75,9 +76,8 @@ impl Controller for EndpointSliceController {
 impl EndpointSliceController {
     fn plan_service(&self, context: &Context<'_>, service: Service<'_>) -> Plan {
         let (cache, mut plan) = (context.cache, Plan::default());
-        let has_node = |pod: &Pod<'_>| {
-            service.spec().publish_not_ready_addresses()
-                || cache.contains(Kind::Node, "", pod.spec().node_name())
+        let has_node = |pod: &PodSummary<'_>| {
+            service.spec().publish_not_ready_addresses() || cache.contains(Kind::Node, "", pod.node_name())
         };
         let (pods, skipped): (Vec<_>, Vec<_>) =
             endpoints::backends(cache, service, true).into_iter().partition(has_node);
@@ -146,32 +146,35 @@ fn zone(node: Node<'_>) -> Option<&str> {
     node.meta().label(ZONE).filter(|zone| !zone.is_empty())
 }
 
-fn groups(cache: &Cache, service: Service<'_>, pods: &[Pod<'_>], family: &str) -> Groups {
+fn groups(cache: &Cache, service: Service<'_>, pods: &[PodSummary<'_>], family: &str) -> Groups {
     let mut groups = Groups::new();
-    for &pod in pods {
-        let group = packing::group(&mut groups, endpoints::ports(service, pod));
-        if let Some(address) = endpoints::address(pod, family) {
-            group.insert(endpoint(cache, service, pod, &address));
+    for (ports, pods) in endpoints::by_ports(service, pods) {
+        let group = packing::group(&mut groups, ports);
+        for pod in pods {
+            if let Some(address) = endpoints::address(pod, family) {
+                group.insert(endpoint(cache, service, pod, address));
+            }
         }
     }
     groups
 }
 
-fn endpoint(cache: &Cache, service: Service<'_>, pod: Pod<'_>, address: &str) -> Value {
+fn endpoint(cache: &Cache, service: Service<'_>, pod: PodSummary<'_>, address: IpAddr) -> Value {
     let (serving, terminating) = (pod.is_ready(), pod.is_terminating());
     let ready = service.spec().publish_not_ready_addresses() || serving && !terminating;
-    let node = pod.spec().node_name();
+    let node = pod.node_name();
     let mut endpoint = json!({
-        "addresses": [address], "targetRef": target(pod),
+        "addresses": [address],
         "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
     });
+    EndpointMut::of(&mut endpoint).target_ref().set_json(target(pod));
     if !node.is_empty() {
         EndpointMut::of(&mut endpoint).node_name().set(node);
     }
-    if let Some(host) = host_name(service, pod) {
+    if let Some(host) = pod.host_name_in(service.meta().name()) {
         EndpointMut::of(&mut endpoint).hostname().set(host);
     }
-    if let Some(zone) = cache.get::<Node>("", node).and_then(zone) {
+    if let Some(zone) = cache.zone_of(node) {
         EndpointMut::of(&mut endpoint).zone().set(zone);
     }
     endpoint
@@ -191,13 +194,13 @@ fn updated(slice: EndpointSlice<'_>, labels: &Value, endpoints: Value) -> Option
 /// Reports pods whose node is missing, and the write that was refused in the last plan and is tried again.
 fn warning(
     service: Service<'_>,
-    skipped: &[Pod<'_>],
+    skipped: &[PodSummary<'_>],
     failure: Option<&Failure>,
     actions: &[Action],
 ) -> Option<Action> {
     let whose = format!("for Service {}/{}", service.meta().namespace(), service.meta().name());
-    let skipping = |pod: &Pod<'_>| {
-        format!("skipping Pod {} {whose}: Node {} Not Found", pod.meta().name(), pod.spec().node_name())
+    let skipping = |pod: &PodSummary<'_>| {
+        format!("skipping Pod {} {whose}: Node {} Not Found", pod.key().name, pod.node_name())
     };
     let mut errors: Vec<String> = skipped.iter().map(skipping).collect();
     if let Some(failure) = failure.filter(|failure| !failure.conflict) {

@@ -2,20 +2,20 @@
 //!
 //! Source of rules: upstream's `pkg/controller/endpoint`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use apimachinery::meta::Meta;
 use apimachinery::views::corev1::{
-    EndpointAddressMut, EndpointPortMut, Endpoints, EndpointsMut, Pod, Service,
+    EndpointAddressMut, EndpointPortMut, Endpoints, EndpointsMut, Pod, Service, ServicePort,
 };
 use apimachinery::{Value, meta, time};
-use reconciler::Versions;
 use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
+use reconciler::{PodSummary, Versions};
 use serde_json::json;
 
-use super::subsets;
+use super::subsets::{self, Subset};
 use crate::selectors;
 
 const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -96,12 +96,7 @@ pub(super) fn services(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) 
 }
 
 pub(super) fn services_of(cache: &Cache, pod: Pod<'_>, keys: &mut Vec<Key>) {
-    let services = cache.in_namespace::<Service>(pod.meta().namespace());
-    let selects = |service: &Service<'_>| {
-        let mut selector = service.spec().selector().iter();
-        selects_pods(*service) && selector.all(|(label, value)| pod.meta().label(label) == Some(value))
-    };
-    keys.extend(services.filter(selects).map(Service::key));
+    keys.extend(cache.services_selecting(pod.meta()).cloned());
 }
 
 pub(super) fn selects_pods(service: Service<'_>) -> bool {
@@ -123,24 +118,27 @@ pub(super) fn labels(service: Service<'_>) -> Value {
 }
 
 /// Pods with an address that match the service's selector; terminating ones only for slices.
-pub(super) fn backends<'a>(cache: &'a Cache, service: Service<'_>, with_terminating: bool) -> Vec<Pod<'a>> {
-    let pods = cache.pods_matching(service.meta().namespace(), &selectors::of_map(service.spec().selector()));
-    let serves = |pod: &Pod<'_>| {
-        !pod.is_finished() && !pod.status().pod_ip().is_empty() && (with_terminating || !pod.is_terminating())
-    };
-    pods.into_iter().filter(serves).collect()
+pub(super) fn backends<'a>(
+    cache: &'a Cache,
+    service: Service<'_>,
+    with_terminating: bool,
+) -> Vec<PodSummary<'a>> {
+    let selector = selectors::of_map(service.spec().selector());
+    let mut pods = cache.summaries_matching(service.meta().namespace(), &selector);
+    pods.retain(|pod| !pod.is_finished() && pod.has_pod_ip() && (with_terminating || !pod.is_terminating()));
+    pods
 }
 
 /// The first change of the service or of its pods since the time in `known`; `None` if there was none lately.
 pub(super) fn trigger<'a>(
     service: Service<'_>,
-    pods: &[Pod<'_>],
+    pods: &[PodSummary<'_>],
     known: impl Iterator<Item = Meta<'a>>,
     now: Now,
 ) -> Option<String> {
     let known = known.filter_map(|known| time::parse_s(known.annotation(TRIGGERED)?)).max();
     let after_s = known.unwrap_or(0).max(now.wall_s - TRIGGER_AGE_S_MAX);
-    let became_ready = pods.iter().filter_map(|pod| pod.condition("Ready")?.last_transition_time().unix_s());
+    let became_ready = pods.iter().filter_map(|pod| pod.ready_changed_s());
     let changes = became_ready.chain(service.object_meta().creation_timestamp().unix_s());
     changes.filter(|at_s| *at_s > after_s).min().map(time::format_s)
 }
@@ -156,12 +154,15 @@ pub(super) fn set_trigger(object: &mut Value, trigger: Option<&String>) {
 /// The IP family of an address, and its canonical text.
 pub(super) fn parse_address(text: &str) -> Option<(&'static str, String)> {
     let address = text.parse::<IpAddr>().ok()?.to_canonical();
-    Some((if address.is_ipv4() { "IPv4" } else { "IPv6" }, address.to_string()))
+    Some((family_of(address), address.to_string()))
 }
 
-pub(super) fn address(pod: Pod<'_>, family: &str) -> Option<String> {
-    let mut addresses = pod.status().pod_ips().iter().filter_map(|ip| parse_address(ip.ip()));
-    addresses.find(|(its_family, _)| *its_family == family).map(|(_, address)| address)
+fn family_of(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "IPv4" } else { "IPv6" }
+}
+
+pub(super) fn address(pod: PodSummary<'_>, family: &str) -> Option<IpAddr> {
+    pod.pod_ips().iter().copied().find(|address| family_of(*address) == family)
 }
 
 /// The IP families of a service, the primary one first; none for a headless one that names none.
@@ -173,52 +174,46 @@ pub(super) fn families(service: Service<'_>) -> Vec<&str> {
     families
 }
 
-pub(super) fn target(pod: Pod<'_>) -> Value {
-    let meta = pod.meta();
-    json!({"kind": "Pod", "namespace": meta.namespace(), "name": meta.name(), "uid": meta.uid()})
+pub(super) fn target(pod: PodSummary<'_>) -> Value {
+    json!({"kind": "Pod", "namespace": *pod.key().namespace, "name": *pod.key().name, "uid": pod.uid()})
 }
 
-/// The pod's name in DNS.
-pub(super) fn host_name<'a>(service: Service<'_>, pod: Pod<'a>) -> Option<&'a str> {
-    let host = pod.spec().hostname();
-    (!host.is_empty() && pod.spec().subdomain() == service.meta().name()).then_some(host)
-}
-
-/// The service's ports with the port numbers of this pod. Named ports that the pod does not declare are left out.
-pub(super) fn ports(service: Service<'_>, pod: Pod<'_>) -> Vec<Value> {
-    let mut found = Vec::new();
-    for port in service.spec().ports() {
-        let protocol = port.protocol();
-        let target = match port.target_port().string() {
-            Some(name) => container_port(pod, name, protocol),
+/// The service's ports with the numbers that these pods have, for each group of pods with the same numbers. Named ports
+/// that a pod does not declare are left out.
+pub(super) fn by_ports<'a>(
+    service: Service<'_>,
+    pods: &[PodSummary<'a>],
+) -> Vec<(Vec<Value>, Vec<PodSummary<'a>>)> {
+    let ports = service.spec().ports();
+    let mut groups = BTreeMap::<Vec<Option<i64>>, Vec<_>>::new();
+    for &pod in pods {
+        let number = |port: ServicePort<'_>| match port.target_port().string() {
+            Some(name) => pod.port(name, port.protocol()),
             None => port.target_port().int().filter(|number| *number != 0).or(Some(port.port())),
         };
-        let Some(target) = target else { continue };
-        let mut entry = json!({"port": target, "protocol": protocol});
+        groups.entry(ports.iter().map(number).collect()).or_default().push(pod);
+    }
+    let entry = |(port, number): (ServicePort<'_>, Option<i64>)| {
+        let mut entry = json!({"port": number?, "protocol": port.protocol()});
         let mut fields = EndpointPortMut::of(&mut entry);
         fields.name().set(port.name());
         if let Some(protocol) = port.app_protocol().filter(|protocol| !protocol.is_empty()) {
             fields.app_protocol().set(protocol);
         }
-        found.push(entry);
-    }
-    found
-}
-
-fn container_port(pod: Pod<'_>, name: &str, protocol: &str) -> Option<i64> {
-    let sidecars = pod.spec().init_containers().iter();
-    let sidecars = sidecars.filter(|container| container.restart_policy() == Some("Always"));
-    let ports = pod.spec().containers().iter().chain(sidecars).flat_map(|container| container.ports());
-    let mut matching = ports.filter(|port| port.name() == name && port.protocol() == protocol);
-    matching.next().map(|port| port.container_port())
+        Some(entry)
+    };
+    let with_ports = |(numbers, pods)| (ports.iter().zip(numbers).filter_map(entry).collect(), pods);
+    groups.into_iter().map(with_ports).collect()
 }
 
 fn plan(context: &Context<'_>, service: Service<'_>, known: Option<Endpoints<'_>>) -> Plan {
     let pods = backends(context.cache, service, service.spec().publish_not_ready_addresses());
     let mut labels = labels(service);
     labels[MANAGED_BY] = json!(MANAGER);
-    let of_pods: Vec<Value> = pods.iter().filter_map(|pod| subset(service, *pod)).collect();
-    let mut packed = subsets::repack(&of_pods);
+    let mut groups = by_ports(service, &pods);
+    groups.retain(|(ports, _)| !ports.is_empty() || service.spec().ports().is_empty());
+    let unpacked = groups.into_iter().map(|(ports, pods)| subset(service, ports, &pods)).collect();
+    let mut packed = subsets::repack(subsets::to_json(unpacked).as_array().map_or(&[], Vec::as_slice));
     let capacity = subsets::truncate(&mut packed).then_some("truncated");
     let packed = subsets::to_json(packed);
     let is_current = |known: Endpoints<'_>| {
@@ -257,24 +252,23 @@ fn plan(context: &Context<'_>, service: Service<'_>, known: Option<Endpoints<'_>
     plan
 }
 
-/// A subset with only this pod, unless it has no address of the service's primary family or none of its ports.
-fn subset(service: Service<'_>, pod: Pod<'_>) -> Option<Value> {
-    let ip = match families(service).first() {
-        Some(family) => address(pod, family)?,
-        None => parse_address(pod.status().pod_ip())?.1,
-    };
-    let ports = ports(service, pod);
-    if ports.is_empty() && !service.spec().ports().is_empty() {
-        return None;
+/// Pods without an address of the service's primary family are left out.
+fn subset(service: Service<'_>, ports: Vec<Value>, pods: &[PodSummary<'_>]) -> Subset {
+    let (family, name) = (families(service).first().copied(), service.meta().name());
+    let publishes_all = service.spec().publish_not_ready_addresses();
+    let mut subset = Subset { ports, ready: Vec::new(), unready: Vec::new() };
+    for &pod in pods {
+        let Some(ip) = family.map_or(pod.pod_ip(), |family| address(pod, family)) else { continue };
+        let mut address = json!({"ip": ip, "nodeName": pod.node_name()});
+        let mut fields = EndpointAddressMut::of(&mut address);
+        fields.target_ref().set_json(target(pod));
+        if let Some(host) = pod.host_name_in(name) {
+            fields.hostname().set(host);
+        }
+        let list = if pod.is_ready() || publishes_all { &mut subset.ready } else { &mut subset.unready };
+        list.push(address);
     }
-    let mut address = json!({"ip": ip, "nodeName": pod.spec().node_name(), "targetRef": target(pod)});
-    if let Some(host) = host_name(service, pod) {
-        EndpointAddressMut::of(&mut address).hostname().set(host);
-    }
-    Some(match pod.is_ready() || service.spec().publish_not_ready_addresses() {
-        true => json!({"addresses": [address], "ports": ports}),
-        false => json!({"notReadyAddresses": [address], "ports": ports}),
-    })
+    subset
 }
 
 #[cfg(test)]
@@ -313,12 +307,13 @@ mod tests {
     fn endpoints_tell_the_first_change_that_they_follow() {
         let at = |second: i64| time::format_s(1_800_000_000 + second);
         let service = json!({"metadata": {"creationTimestamp": at(-900)}});
-        let pod = |second: i64| {
+        let mut cache = Cache::default();
+        for second in [-50, -6, -3] {
             let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": at(second)});
-            Arc::new(json!({"status": {"conditions": [ready]}}))
-        };
-        let pods = [pod(-50), pod(-6), pod(-3)];
-        let pods: Vec<Pod<'_>> = pods.iter().map(|pod| Pod::of(pod)).collect();
+            let pod = json!({"metadata": {"name": format!("at{second}")}, "status": {"conditions": [ready]}});
+            cache.apply(Kind::Pod, kubeclient::ObjectText::of(&Arc::new(pod)), 0);
+        }
+        let pods = cache.summaries_matching("", &apimachinery::selector::LabelSelector::everything());
         let now = Now { wall_s: 1_800_000_000, ms: 0 };
         for (known, expected) in [(None, Some(-6)), (Some(-6), Some(-3)), (Some(-3), None)] {
             let known =

@@ -6,6 +6,7 @@
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::{Value, meta};
+use reconciler::PodSummary;
 use reconciler::object::object_meta_mut;
 use reconciler::prelude::*;
 
@@ -51,37 +52,59 @@ pub(super) fn owners<'a, O: Owner<'a>>(cache: &'a Cache, change: &Change<'_>, ke
 }
 
 pub(super) fn dependents<'a, T: Object<'a>, O: Owner<'a>>(cache: &'a Cache, owner: O) -> Dependents<T> {
-    let (selector, namespace, uid) = (owner.selector(), owner.meta().namespace(), owner.meta().uid());
-    let mut dependents = Dependents { members: Vec::new(), actions: Vec::new() };
-    let may_own = |object: T| owner.may_own(T::KIND, object.json());
+    let selector = owner.selector();
+    // Early releases stored Jobs without a selector; such a one would release every pod that it creates.
+    let is_selected =
+        |object: T| selector.as_ref().is_none_or(|selector| selector.matches_object(object.json()));
+    // A revision that kube-controller-manager has adopted from another set may be the one that the pods name.
+    let (members, strangers): (Vec<T>, Vec<T>) = cache.dependents(owner.meta()).partition(|object: &T| {
+        is_selected(*object) && (T::KIND != Kind::Pod || owner.may_own(T::KIND, object.json()))
+    });
+    Dependents { members, actions: changes(cache, owner, selector.as_ref(), strangers) }
+}
+
+/// Like `dependents`, for an owner of selected pods that have not ended. Decodes only pods whose owner changes.
+pub(super) fn unfinished_pods<'a, O: Owner<'a>>(cache: &'a Cache, owner: O) -> Dependents<PodSummary<'a>> {
+    let selector = owner.selector();
+    let unfinished = cache.summaries_of(owner.meta()).filter(|pod| !pod.is_finished());
+    let (members, strangers): (Vec<_>, Vec<_>) =
+        unfinished.partition(|pod| selector.as_ref().is_none_or(|selector| pod.is_selected_by(selector)));
+    let strangers = strangers.into_iter().map(PodSummary::pod).collect();
+    Dependents { members, actions: changes(cache, owner, selector.as_ref(), strangers) }
+}
+
+/// Releases `strangers`, which the owner controls although they do not belong to it, and adopts orphans.
+fn changes<'a, T: Object<'a>, O: Owner<'a>>(
+    cache: &'a Cache,
+    owner: O,
+    selector: Option<&LabelSelector>,
+    strangers: Vec<T>,
+) -> Vec<Action> {
+    if owner.is_terminating() {
+        return Vec::new();
+    }
+    let uid = owner.meta().uid();
     let released = |object: T| {
         let mut changed = object.to_json();
         object_meta_mut(&mut changed).owner_references().retain(|reference| reference.uid() != uid);
         changed
     };
-    for object in cache.dependents::<T>(owner.meta()) {
-        // Early releases stored Jobs without a selector; such a one would release every pod that it creates.
-        let is_selected = selector.as_ref().is_none_or(|selector| selector.matches_object(object.json()));
-        // A revision that kube-controller-manager has adopted from another set may be the one that the pods name.
-        if is_selected && (T::KIND != Kind::Pod || may_own(object)) {
-            dependents.members.push(object);
-        } else if !owner.is_terminating() && owner.releases(T::KIND, object.json()) {
-            dependents.actions.push(Action::ownership(T::KIND, released(object)));
-        }
-    }
-    let Some(selector) = selector.filter(|_| !owner.is_terminating()) else { return dependents };
-    let mut orphans: Vec<T> = cache.orphans_matching(namespace, &selector);
-    orphans.retain(|object| !object.is_terminating() && may_own(*object));
+    let strangers = strangers.into_iter().filter(|object| owner.releases(T::KIND, object.json()));
+    let mut actions: Vec<Action> =
+        strangers.map(|object| Action::ownership(T::KIND, released(object))).collect();
+    let Some(selector) = selector else { return actions };
+    let mut orphans: Vec<T> = cache.orphans_matching(owner.meta().namespace(), selector);
+    orphans.retain(|object| !object.is_terminating() && owner.may_own(T::KIND, object.json()));
     if !orphans.is_empty() {
         let expected = Precondition::Living(uid.to_owned());
-        dependents.actions.push(Action::Confirm { kind: O::KIND, key: owner.key(), expected });
+        actions.push(Action::Confirm { kind: O::KIND, key: owner.key(), expected });
     }
     for orphan in orphans {
         let mut adopted = released(orphan);
         object_meta_mut(&mut adopted).owner_references().push(owner.controller_ref());
-        dependents.actions.push(Action::ownership(T::KIND, adopted));
+        actions.push(Action::ownership(T::KIND, adopted));
     }
-    dependents
+    actions
 }
 
 #[cfg(test)]

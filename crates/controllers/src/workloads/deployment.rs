@@ -187,7 +187,7 @@ fn shrink_old_sets(context: &Context<'_>, rollout: &Rollout<'_>, current: Replic
 fn has_pods(cache: &Cache, set: ReplicaSet<'_>) -> bool {
     size(set) > 0
         || set.status().replicas() > 0
-        || cache.dependents::<Pod>(set.meta()).any(|pod| !pod.is_finished())
+        || cache.summaries_of(set.meta()).any(|pod| !pod.is_finished())
 }
 
 /// The replica set of the deployment's template.

@@ -7,12 +7,12 @@ use apimachinery::views::corev1::{ContainerStatus, Pod};
 use reconciler::prelude::*;
 
 /// The time since which the pod has been ready. A ready pod may lack it.
-fn ready_since_s(pod: Pod<'_>) -> Option<i64> {
-    pod.condition("Ready").filter(|condition| condition.status() == "True")?.last_transition_time().unix_s()
+fn ready_since_s(pod: impl PodState) -> Option<i64> {
+    pod.ready_changed_s().filter(|_| pod.is_ready())
 }
 
 /// Ready for at least `min_ready_s`.
-pub(super) fn is_available(pod: Pod<'_>, min_ready_s: i64, now: Now) -> bool {
+pub(super) fn is_available(pod: impl PodState, min_ready_s: i64, now: Now) -> bool {
     match min_ready_s {
         0 => pod.is_ready(),
         _ => ready_since_s(pod).is_some_and(|since_s| since_s + min_ready_s <= now.wall_s),
@@ -20,8 +20,8 @@ pub(super) fn is_available(pod: Pod<'_>, min_ready_s: i64, now: Now) -> bool {
 }
 
 /// Seconds until the next ready pod becomes available.
-pub(super) fn next_available_in_s<'a>(
-    pods: impl Iterator<Item = Pod<'a>>,
+pub(super) fn next_available_in_s(
+    pods: impl Iterator<Item = impl PodState>,
     min_ready_s: i64,
     now: Now,
 ) -> Option<i64> {

@@ -11,7 +11,7 @@ use apimachinery::selector::LabelSelector;
 use apimachinery::views::appsv1::{ReplicaSet, ReplicaSetStatusMut};
 use apimachinery::views::corev1::{Pod, ReplicationController};
 use reconciler::prelude::*;
-use reconciler::{Failure, Verb, conditions};
+use reconciler::{Failure, PodSummary, Verb, conditions};
 use serde_json::json;
 
 use crate::selectors;
@@ -73,13 +73,13 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
     let Some(owner) = cache.get::<O>(&key.namespace, &key.name) else { return Plan::default() };
     // Apart from the selector, a ReplicationController has the fields of a ReplicaSet.
     let set = ReplicaSet::of(owner.json());
-    let dependents = controller_ref::dependents::<Pod, _>(cache, owner);
+    let dependents = controller_ref::unfinished_pods(cache, owner);
     let mut plan = Plan::default();
     if !dependents.actions.is_empty() {
         plan.actions = dependents.actions;
         return plan;
     }
-    let active: Vec<Pod<'_>> = dependents.members.iter().copied().filter(|pod| pod.is_active()).collect();
+    let active: Vec<_> = dependents.members.iter().copied().filter(|pod| pod.is_active()).collect();
     let failure = context
         .failure
         .filter(|failure| !failure.conflict && matches!(failure.verb, Verb::Create | Verb::Delete));
@@ -88,7 +88,7 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
     let amount = usize::try_from(difference.unsigned_abs()).unwrap_or(usize::MAX);
     // A set that needs several plans to reach its size shows its progress.
     if !manages || failure.is_some() || amount > BURST_MAX {
-        let terminating = dependents.members.iter().filter(|pod| pod.is_terminating() && !pod.is_finished());
+        let terminating = dependents.members.iter().filter(|pod| pod.is_terminating());
         let status = status(O::KIND, context, set, &active, terminating.count(), failure.filter(|_| manages));
         plan.set_status(owner, status);
         let min_ready_s = set.spec().min_ready_seconds();
@@ -107,7 +107,7 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
         let create = || Action::create(Kind::Pod, pod.clone()).reported(report.clone());
         plan.push_regardless(std::iter::repeat_with(create).take(amount).collect());
     } else {
-        let mut candidates = active;
+        let mut candidates: Vec<_> = active.into_iter().map(PodSummary::pod).collect();
         let related = related_pods_by_node(cache, owner);
         pods::sort_for_deletion(&mut candidates, |pod| {
             (pods::deletion_cost(pod), Reverse(related.get(pod.spec().node_name()).copied()))
@@ -123,8 +123,8 @@ fn related_pods_by_node<'a, O: Object<'a>>(cache: &'a Cache, set: O) -> HashMap<
     let mut nodes = HashMap::new();
     let Some(owner) = set.meta().controller() else { return nodes };
     for sibling in cache.controlled_by::<O>(set.meta().namespace(), owner.uid) {
-        for pod in cache.dependents::<Pod>(sibling.meta()).filter(|pod| pod.is_active()) {
-            *nodes.entry(pod.spec().node_name()).or_default() += 1;
+        for pod in cache.summaries_of(sibling.meta()).filter(|pod| pod.is_active()) {
+            *nodes.entry(pod.node_name()).or_default() += 1;
         }
     }
     nodes
@@ -134,16 +134,17 @@ fn status(
     kind: Kind,
     context: &Context<'_>,
     set: ReplicaSet<'_>,
-    active: &[Pod<'_>],
+    active: &[PodSummary<'_>],
     terminating: usize,
     failure: Option<&Failure>,
 ) -> Value {
     let of_template = LabelSelector::from_map(set.spec().template().metadata().labels());
     let min_ready_s = set.spec().min_ready_seconds();
-    let how_many = |test: &dyn Fn(Pod<'_>) -> bool| to_i64(active.iter().filter(|pod| test(**pod)).count());
+    let how_many =
+        |test: &dyn Fn(PodSummary<'_>) -> bool| to_i64(active.iter().filter(|pod| test(**pod)).count());
     let mut status = json!({});
     let mut fields = ReplicaSetStatusMut::of(&mut status);
-    fields.fully_labeled_replicas().set(how_many(&|pod| of_template.matches_object(pod.json())));
+    fields.fully_labeled_replicas().set(how_many(&|pod| pod.is_selected_by(&of_template)));
     fields.ready_replicas().set(how_many(&|pod| pod.is_ready()));
     fields.available_replicas().set(how_many(&|pod| pods::is_available(pod, min_ready_s, context.now)));
     fields.observed_generation().set(set.meta().generation());

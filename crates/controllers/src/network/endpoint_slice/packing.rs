@@ -111,6 +111,9 @@ impl Group {
 
 /// Hints are set later, and do not count.
 fn is_current(known: Endpoint<'_>, wanted: &Value) -> bool {
+    if !known.hints().is_set() {
+        return known.is_same(wanted);
+    }
     let mut known = known.json().clone();
     EndpointMut::of(&mut known).hints().remove();
     Endpoint::of(&known).is_same(wanted)

@@ -1,0 +1,134 @@
+//! What ReplicaSets and Services need to know of a pod.
+//!
+//! Their plans read all their pods after each change of one. The cache keeps these few facts of every pod, so such a
+//! plan decodes none.
+
+use std::net::IpAddr;
+
+use apimachinery::selector::LabelSelector;
+use apimachinery::views::corev1::Pod;
+
+use super::terms::label_in;
+use super::{Entry, Store, view};
+use crate::object::{Key, Object};
+use crate::pods::PodState;
+
+#[derive(Debug)]
+pub(super) struct Facts {
+    uid: Box<str>,
+    node: Box<str>,
+    /// `Some` if the pod has a `podIP`, with `None` if that is no address.
+    address: Option<Option<IpAddr>>,
+    addresses: Box<[IpAddr]>,
+    /// `hostname` and `subdomain`
+    host: Option<Box<(String, String)>>,
+    /// Name, protocol and number.
+    named_ports: Box<[(Box<str>, Box<str>, i64)]>,
+    ready_changed_s: Option<i64>,
+    is_ready: bool,
+    is_finished: bool,
+}
+
+impl Facts {
+    pub(super) fn of(pod: Pod<'_>) -> Facts {
+        let (spec, status) = (pod.spec(), pod.status());
+        let parse = |text: &str| text.parse().ok().map(|address: IpAddr| address.to_canonical());
+        let sidecars = spec.init_containers().iter().filter(|init| init.restart_policy() == Some("Always"));
+        let ports = spec.containers().iter().chain(sidecars).flat_map(|container| container.ports());
+        Facts {
+            uid: pod.meta().uid().into(),
+            node: spec.node_name().into(),
+            address: Some(status.pod_ip()).filter(|text| !text.is_empty()).map(parse),
+            addresses: status.pod_ips().iter().filter_map(|address| parse(address.ip())).collect(),
+            host: (!spec.hostname().is_empty())
+                .then(|| Box::new((spec.hostname().to_owned(), spec.subdomain().to_owned()))),
+            named_ports: ports
+                .filter(|port| !port.name().is_empty())
+                .map(|port| (port.name().into(), port.protocol().into(), port.container_port()))
+                .collect(),
+            ready_changed_s: pod.ready_changed_s(),
+            is_ready: pod.is_ready(),
+            is_finished: pod.is_finished(),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct PodSummary<'a> {
+    store: &'a Store,
+    entry: &'a Entry,
+    facts: &'a Facts,
+}
+
+impl<'a> PodSummary<'a> {
+    pub(super) fn of(store: &'a Store, entry: &'a Entry) -> Option<PodSummary<'a>> {
+        store.count_read();
+        Some(PodSummary { store, entry, facts: entry.facts.as_deref()? })
+    }
+
+    /// Decodes the whole pod.
+    pub fn pod(self) -> Pod<'a> {
+        view(self.store.tree(self.entry))
+    }
+
+    pub fn key(self) -> &'a Key {
+        &self.entry.key
+    }
+
+    pub fn uid(self) -> &'a str {
+        &self.facts.uid
+    }
+
+    pub fn node_name(self) -> &'a str {
+        &self.facts.node
+    }
+
+    pub fn is_terminating(self) -> bool {
+        self.entry.is_terminating
+    }
+
+    pub fn is_selected_by(self, selector: &LabelSelector) -> bool {
+        selector.matches(|key| self.entry.terms.iter().find_map(|term| label_in(term, key)))
+    }
+
+    pub fn has_pod_ip(self) -> bool {
+        self.facts.address.is_some()
+    }
+
+    pub fn pod_ip(self) -> Option<IpAddr> {
+        self.facts.address.flatten()
+    }
+
+    pub fn pod_ips(self) -> &'a [IpAddr] {
+        &self.facts.addresses
+    }
+
+    /// The pod's `hostname`, if it has one and this subdomain.
+    pub fn host_name_in(self, subdomain: &str) -> Option<&'a str> {
+        self.facts.host.as_deref().filter(|host| host.1 == subdomain).map(|host| &*host.0)
+    }
+
+    /// The number of a named port of a container or a sidecar.
+    pub fn port(self, name: &str, protocol: &str) -> Option<i64> {
+        let mut ports = self.facts.named_ports.iter();
+        ports.find(|port| (&*port.0, &*port.1) == (name, protocol)).map(|port| port.2)
+    }
+}
+
+impl PodState for PodSummary<'_> {
+    fn is_finished(self) -> bool {
+        self.facts.is_finished
+    }
+
+    fn is_active(self) -> bool {
+        !self.is_finished() && !self.is_terminating()
+    }
+
+    fn is_ready(self) -> bool {
+        self.facts.is_ready
+    }
+
+    fn ready_changed_s(self) -> Option<i64> {
+        self.facts.ready_changed_s
+    }
+}
