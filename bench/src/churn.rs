@@ -3,7 +3,7 @@
 //! Invariants: both run at the same time, for the same periods. The store is compacted once in each period; the control
 //! plane is told to do the same, and to keep events for one period. Latencies are shown, and decide nothing.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -16,7 +16,7 @@ use crate::maintenance::puts::Puts;
 use crate::maintenance::work::compact;
 use crate::plane::{Parts, Plane};
 use crate::report::{latency_cell, machine_lines};
-use crate::store::{beside_this_program, data_directory};
+use crate::store::Subject;
 use crate::workloads::load::Load;
 use crate::workloads::{Size, beside_writes, connect, p99_ms};
 
@@ -38,12 +38,8 @@ pub(crate) struct Options {
     /// Seconds between two rolling updates of a tenth of the pods
     #[arg(long, default_value_t = 15)]
     rollout_seconds: u64,
-    /// The program to measure [default: binnacle beside this program]
-    #[arg(long)]
-    binnacle: Option<PathBuf>,
-    /// Where the data lie during the run [default: beside this program]
-    #[arg(long)]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    subject: Subject,
 }
 
 /// Memory and disk in MiB at the end of a period.
@@ -51,8 +47,7 @@ type Sample = [u64; 2];
 
 #[expect(clippy::print_stdout, reason = "the command's answer")]
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let program = options.binnacle.clone().map_or_else(|| beside_this_program("binnacle"), Ok)?;
-    let (data, machine) = data_directory(options.data.as_deref())?;
+    let (program, data, machine) = options.subject.find()?;
     let period = Duration::from_secs(options.minutes * 60) / PERIODS;
     println!("{}", machine_lines(&machine));
     println!(
@@ -83,7 +78,7 @@ async fn store(
     for number in 1..=PERIODS {
         let end = Instant::now() + period;
         let puts = Puts::start(cluster.client_addresses().collect(), options.rate, KEYS).await?;
-        compact(&cluster).await?;
+        compact(cluster.client()?).await?;
         sleep_until(end).await;
         let puts = puts.stop().await?;
         if let Some(error) = puts.first_error {

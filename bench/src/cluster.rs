@@ -201,10 +201,6 @@ impl Cluster {
 
     /// A general client for each member, slower than `connect`.
     pub(crate) fn clients(&self) -> anyhow::Result<Vec<Client>> {
-        let client = |address: SocketAddr| {
-            let transport = Transport::connect(&[format!("http://{address}")], None, CONNECT_WITHIN)?;
-            Ok(Client::new(transport))
-        };
         self.client_addresses().map(client).collect()
     }
 
@@ -318,6 +314,10 @@ pub(crate) fn free_addresses(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
     let listeners: Result<Vec<_>, _> =
         (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
     Ok(listeners?.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?)
+}
+
+pub(crate) fn client(address: SocketAddr) -> anyhow::Result<Client> {
+    Ok(Client::new(Transport::connect(&[format!("http://{address}")], None, CONNECT_WITHIN)?))
 }
 
 #[cfg(test)]

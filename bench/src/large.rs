@@ -15,7 +15,7 @@ use crate::machine;
 use crate::maintenance::puts::Puts;
 use crate::maintenance::work::{a_follower, call, compact};
 use crate::report::{latency_cell, machine_lines};
-use crate::requests::{Keys, Load, VALUE_SIZE_BYTES};
+use crate::requests::{Keys, Load};
 use crate::store::Stores;
 
 const QUOTA_BYTES: u64 = 64 << 30;
@@ -29,6 +29,9 @@ pub(crate) struct Options {
     stores: Stores,
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     keys: u64,
+    /// Size of their first values
+    #[arg(long, default_value_t = 256)]
+    value_bytes: u16,
     /// Updates of random keys per second
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     rate: u64,
@@ -42,7 +45,10 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let (systems, data, machine) = options.stores.find()?;
     print!("{}", machine_lines(&machine));
     for system in systems {
-        println!("\n{}: {} keys with values of {VALUE_SIZE_BYTES} bytes\n", system.version, options.keys);
+        println!(
+            "\n{}: {} keys with values of {} bytes\n",
+            system.version, options.keys, options.value_bytes
+        );
         let system = System { flags: vec![format!("--quota-backend-bytes={QUOTA_BYTES}")], ..system };
         measure(&options, &system, &data).await.with_context(|| system.name)?;
     }
@@ -59,8 +65,14 @@ async fn measure(options: &Options, system: &System, data: &Path) -> anyhow::Res
     let began = Instant::now();
     for part in 0..options.keys.div_ceil(KEYS_AT_ONCE) {
         let first = part * KEYS_AT_ONCE;
-        call(&members, Load::Put, Keys::InOrder { first }, KEYS_AT_ONCE.min(options.keys - first), WRITERS)
-            .await?;
+        call(
+            &members,
+            Load::Fill(options.value_bytes),
+            Keys::InOrder { first },
+            KEYS_AT_ONCE.min(options.keys - first),
+            WRITERS,
+        )
+        .await?;
     }
     println!("Two members took them in {:.0} s.\n", began.elapsed().as_secs_f64());
     println!("| beside {} puts/s | s | p50 ms | p99 ms |\n|---|---:|---:|---:|", options.rate);
@@ -69,7 +81,7 @@ async fn measure(options: &Options, system: &System, data: &Path) -> anyhow::Res
         Ok(())
     };
     row(options, &members, "nothing", wait).await?;
-    row(options, &members, "compaction", compact(&cluster)).await?;
+    row(options, &members, "compaction", compact(cluster.client()?)).await?;
     row(options, &members, "the third member gets everything", cluster.start_again(late)).await?;
     let per_key = |bytes: u64| bytes.saturating_sub(empty_bytes) / 3 / options.keys;
     let (memory, disk_mib) = (per_key(cluster.memory_bytes()?), (cluster.disk_bytes() / 3) >> 20);

@@ -4,6 +4,7 @@
 //! only on free loopback ports. Dropping a `Plane` kills its processes and removes their data. Not here: load.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tower::ServiceExt as _;
 
-use crate::cluster::{Cluster, System, free_addresses};
+use crate::cluster::{self, Cluster, System, free_addresses};
 use crate::machine;
 use crate::process::{Process, command};
 
@@ -37,6 +38,8 @@ pub(crate) struct Plane {
     companions: Vec<Companion>,
     server: Process,
     store: Option<Cluster>,
+    /// Of the store in `binnacle up`.
+    own_store: Option<SocketAddr>,
     pub(crate) endpoint: Endpoint,
     /// Time from the start of the API server until it reports that it is ready.
     pub(crate) ready_after: Duration,
@@ -67,12 +70,23 @@ impl Plane {
             Parts::Together(binnacle) => start_all(binnacle, nodes, &home)?,
         };
         let (endpoint, ready_after) = (Endpoint::default(), Duration::ZERO);
-        let mut plane = Plane { companions: Vec::new(), server, store, endpoint, ready_after, directory };
+        let mut plane = Plane {
+            companions: Vec::new(),
+            server,
+            store,
+            own_store: None,
+            endpoint,
+            ready_after,
+            directory,
+        };
         plane.wait_until_ready(&access, started).await?;
         Ok(plane)
     }
 
     async fn wait_until_ready(&mut self, access: &Access, started: Instant) -> anyhow::Result<()> {
+        if let Access::File { store, .. } = access {
+            self.own_store = Some(*store);
+        }
         loop {
             self.server.check_running().context("the API server")?;
             match access.answers().await {
@@ -120,6 +134,11 @@ impl Plane {
         Ok(())
     }
 
+    pub(crate) fn store_client(&self) -> anyhow::Result<wire::Client> {
+        let mut members = self.store.iter().flat_map(Cluster::client_addresses).chain(self.own_store);
+        cluster::client(members.next().context("there is no store")?)
+    }
+
     pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
         self.companions.iter_mut().try_for_each(|companion| companion.process.check_running())?;
         self.server.check_running()
@@ -155,7 +174,10 @@ impl Plane {
 enum Access {
     Token(Box<Endpoint>),
     /// The server writes this kubeconfig.
-    File(PathBuf),
+    File {
+        path: PathBuf,
+        store: SocketAddr,
+    },
 }
 
 impl Access {
@@ -163,7 +185,7 @@ impl Access {
     async fn answers(&self) -> anyhow::Result<Endpoint> {
         let endpoint = match self {
             Access::Token(endpoint) => (**endpoint).clone(),
-            Access::File(path) => KubeConfig::load(path)?.endpoint(None)?,
+            Access::File { path, .. } => KubeConfig::load(path)?.endpoint(None)?,
         };
         let transport = Transport::connect(endpoint.clone())?;
         let answer = transport.oneshot(Request::get("/readyz").body(empty_body())?).await?;
@@ -218,6 +240,6 @@ fn start_all(system: &System, nodes: usize, home: &Path) -> anyhow::Result<(Proc
     for (flag, address) in ["--api", "--store", "--peer"].iter().zip(&addresses) {
         command.arg(format!("{flag}={address}"));
     }
-    let access = Access::File(home.join("data").join("admin.kubeconfig"));
+    let access = Access::File { path: home.join("data").join("admin.kubeconfig"), store: addresses[1] };
     Ok((Process::start(command, home.join("server.log"))?, access))
 }

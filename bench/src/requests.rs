@@ -16,6 +16,8 @@ pub(crate) const VALUE_SIZE_BYTES: usize = 256;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
     Put,
+    /// A put with a value of this size.
+    Fill(u16),
     LinearizableRange,
     SerializableRange,
     /// Grants a lease that expires at `until` or less than a second later. `PutWithLease` uses the same id for the same
@@ -32,7 +34,7 @@ impl Load {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Load::Put => "put",
+            Load::Put | Load::Fill(_) => "put",
             Load::LinearizableRange => "linearizable range",
             Load::SerializableRange => "serializable range",
             Load::Grant { .. } => "lease grant",
@@ -52,7 +54,7 @@ impl Load {
 
     pub(crate) fn path(self) -> &'static str {
         match self {
-            Load::Put | Load::PutWithLease => "/etcdserverpb.KV/Put",
+            Load::Put | Load::Fill(_) | Load::PutWithLease => "/etcdserverpb.KV/Put",
             Load::LinearizableRange | Load::SerializableRange => "/etcdserverpb.KV/Range",
             Load::Grant { .. } => "/etcdserverpb.Lease/LeaseGrant",
         }
@@ -65,6 +67,10 @@ impl Load {
         match self {
             Load::Put => {
                 connection.call(client, &PutRequest { key, value: value(), ..PutRequest::default() })
+            }
+            Load::Fill(size_bytes) => {
+                let value = Bytes::from_static(&VALUES[..usize::from(size_bytes)]);
+                connection.call(client, &PutRequest { key, value, ..PutRequest::default() });
             }
             Load::PutWithLease => {
                 connection.call(client, &PutRequest { key, value: value(), lease, ..PutRequest::default() });
@@ -99,9 +105,10 @@ pub(crate) fn key(number: u64) -> Bytes {
     Bytes::from(format!("{number:08}"))
 }
 
+static VALUES: [u8; 1 << 16] = [b'v'; 1 << 16];
+
 fn value() -> Bytes {
-    const VALUE: [u8; VALUE_SIZE_BYTES] = [b'v'; VALUE_SIZE_BYTES];
-    Bytes::from_static(&VALUE)
+    Bytes::from_static(&VALUES[..VALUE_SIZE_BYTES])
 }
 
 /// SplitMix64. It is only used to get the same numbers for the same seed.

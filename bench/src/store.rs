@@ -29,11 +29,18 @@ pub(crate) struct Stores {
     #[arg(long, value_name = "PATH")]
     etcd: Option<PathBuf>,
 
+    #[command(flatten)]
+    subject: Subject,
+}
+
+// No doc comment, for the same reason.
+#[derive(Args)]
+pub(crate) struct Subject {
     /// The binnacle to measure [default: beside this program]
     #[arg(long, value_name = "PATH")]
     binnacle: Option<PathBuf>,
 
-    /// Where members keep their data while they run; it must be on a real disk [default: beside this program]
+    /// Where servers keep their data while they run; it must be on a real disk [default: beside this program]
     #[arg(long, value_name = "DIRECTORY")]
     data: Option<PathBuf>,
 }
@@ -41,9 +48,26 @@ pub(crate) struct Stores {
 impl Stores {
     /// The systems to measure, the folder for their data, and the machine.
     pub(crate) fn find(&self) -> anyhow::Result<(Vec<System>, PathBuf, Machine)> {
-        let systems = systems(self.binnacle.as_deref(), self.etcd.as_deref())?;
-        let (data, machine) = data_directory(self.data.as_deref())?;
+        let (program, data, machine) = self.subject.find()?;
+        let mut systems = vec![System::find("ours", &program, &["store"])?];
+        if let Some(etcd) = &self.etcd {
+            systems.push(System::find("etcd", etcd, &[])?);
+        }
         Ok((systems, data, machine))
+    }
+}
+
+impl Subject {
+    /// The program, the folder for its data, and the machine.
+    pub(crate) fn find(&self) -> anyhow::Result<(PathBuf, PathBuf, Machine)> {
+        let program = self.binnacle.clone().map_or_else(|| beside_this_program("binnacle"), Ok)?;
+        ensure!(
+            program.is_file(),
+            "there is no {}: build it with `cargo build --profile dist -p binnacle`, or give --binnacle PATH",
+            program.display()
+        );
+        let (data, machine) = data_directory(self.data.as_deref())?;
+        Ok((program, data, machine))
     }
 }
 
@@ -141,24 +165,6 @@ fn check(options: &Options) -> anyhow::Result<()> {
         ensure!((1..=RATE_MAX).contains(rate), "--rate {rate}: from 1 to {RATE_MAX} requests per second");
     }
     Ok(())
-}
-
-/// The store of `binnacle`, or of the program beside this one, and then `etcd`, if there is one.
-fn systems(binnacle: Option<&Path>, etcd: Option<&Path>) -> anyhow::Result<Vec<System>> {
-    let program = match binnacle {
-        Some(program) => program.to_owned(),
-        None => beside_this_program("binnacle")?,
-    };
-    ensure!(
-        program.is_file(),
-        "there is no {}: build it with `cargo build --profile dist -p binnacle`, or give --binnacle PATH",
-        program.display()
-    );
-    let mut systems = vec![System::find("ours", &program, &["store"])?];
-    if let Some(etcd) = etcd {
-        systems.push(System::find("etcd", etcd, &[])?);
-    }
-    Ok(systems)
 }
 
 /// The folder for the servers' data, and the machine. Warns if the folder is in memory.

@@ -14,10 +14,11 @@ use kubeclient::{Client, Transport};
 
 use self::load::Load;
 use crate::cluster::System;
+use crate::maintenance::work::compact;
 use crate::plane::{Parts, Plane};
 use crate::plot::{self, Line, Panel};
 use crate::report::machine_lines;
-use crate::store::{beside_this_program, data_directory};
+use crate::store::Subject;
 
 const REST: Duration = Duration::from_secs(20);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,18 +36,17 @@ pub(crate) struct Options {
     /// Rolling updates, each of another tenth of the Deployments. Many show whether memory and disk stay level
     #[arg(long, default_value_t = 1)]
     rollouts: usize,
+    /// Periods of 40 s after the registration, in each of which every node must renew its Lease
+    #[arg(long, default_value_t = 0)]
+    lease_periods: usize,
     /// Custom resource definitions to create at the end
     #[arg(long, default_value_t = 0)]
     crds: usize,
     /// Also measure etcd, kube-apiserver, kube-controller-manager and kube-scheduler from this folder
     #[arg(long, value_name = "FOLDER")]
     kubernetes: Option<PathBuf>,
-    /// The program to measure [default: binnacle beside this program]
-    #[arg(long)]
-    binnacle: Option<PathBuf>,
-    /// Where the data lie during the run [default: beside this program]
-    #[arg(long)]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    subject: Subject,
     /// Draw the CPU time and the memory of a pod here
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -54,6 +54,7 @@ pub(crate) struct Options {
 
 #[derive(Args)]
 pub(crate) struct Size {
+    /// With 0, only the nodes are measured
     #[arg(long, default_value_t = Size::default().pods_per_node)]
     pods_per_node: usize,
     /// Pods of each Deployment
@@ -94,12 +95,11 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         "--replicas and --namespaces: numbers from 1 on"
     );
     ensure!(
-        options.nodes.iter().all(fills_a_deployment),
+        options.size.pods_per_node == 0 || options.nodes.iter().all(fills_a_deployment),
         "--nodes times --pods-per-node is less than --replicas"
     );
-    let program = options.binnacle.clone().map_or_else(|| beside_this_program("binnacle"), Ok)?;
+    let (program, data, machine) = options.subject.find()?;
     let binnacle = System::find("ours", &program, &[])?;
-    let (data, machine) = data_directory(options.data.as_deref())?;
     print!("{}", machine_lines(&machine));
     let mut costs = Vec::new();
     for &nodes in &options.nodes {
@@ -112,7 +112,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             );
             println!("|---|---:|---:|---:|---:|---:|---:|---:|");
             let cost = run.measure(&options, kubernetes.is_none().then_some(&binnacle)).await;
-            costs.push(cost.with_context(|| format!("{name} with {nodes} nodes"))?);
+            costs.extend(cost.with_context(|| format!("{name} with {nodes} nodes"))?);
         }
     }
     if let Some(path) = &options.svg {
@@ -153,13 +153,19 @@ pub(crate) fn connect(plane: &Plane) -> anyhow::Result<Client> {
 impl Run {
     /// `binnacle` is set if the plane is ours; only that is restarted.
     #[expect(clippy::print_stdout, reason = "the command's answer")]
-    async fn measure(mut self, options: &Options, binnacle: Option<&System>) -> anyhow::Result<Cost> {
+    async fn measure(mut self, options: &Options, binnacle: Option<&System>) -> anyhow::Result<Option<Cost>> {
         let (load, pods) = (self.load.clone(), self.load.pods());
         let rest = || async {
             tokio::time::sleep(REST).await;
             Ok(0)
         };
         self.phase("nodes register", load.wait_for_nodes()).await?;
+        for _ in 0..options.lease_periods {
+            self.phase("nodes renew their Leases", load.wait_for_leases()).await?;
+        }
+        if pods == 0 {
+            return Ok(None);
+        }
         let cpu = self.phase("pods start", load.create()).await?;
         let created = load.created_pods().await?;
         self.phase("rest", rest()).await?;
@@ -179,13 +185,19 @@ impl Run {
             self.phase("the time after it", rest()).await?;
         }
         let load = self.load.clone();
+        self.phase("a tenth of the nodes is lost", load.lose_nodes()).await?;
         self.phase("namespaces are deleted", load.delete()).await?;
-        self.phase("rest", rest()).await?;
+        let store = self.plane.store_client()?;
+        let compaction = async {
+            compact(store).await?;
+            rest().await
+        };
+        self.phase("compaction and rest", compaction).await?;
         if options.crds > 0 {
             self.phase("CRDs are established", load.define(options.crds)).await?;
         }
         println!("\n{created} pods were created for {pods}; each took {:.1} KiB at rest.", cost.memory_kib);
-        Ok(cost)
+        Ok(Some(cost))
     }
 
     /// Prints a row, and returns the CPU time. `work` returns the number of its objects.

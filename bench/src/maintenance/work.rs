@@ -103,7 +103,7 @@ impl Work {
         let work = async {
             match self {
                 Work::Nothing => tokio::time::sleep(Duration::from_secs(options.seconds)).await,
-                Work::Compaction => compact(cluster).await?,
+                Work::Compaction => compact(cluster.client()?).await?,
                 Work::Defragmentation => {
                     for mut member in cluster.clients()? {
                         member.maintenance.defragment(DefragmentRequest {}).await?;
@@ -155,8 +155,7 @@ pub(crate) async fn call(
 }
 
 /// Returns when all old revisions are removed.
-pub(crate) async fn compact(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut client = cluster.client()?;
+pub(crate) async fn compact(mut client: wire::Client) -> anyhow::Result<()> {
     let status = client.maintenance.status(StatusRequest {}).await?.into_inner();
     let revision = status.header.context("a status without a header")?.revision;
     client.kv.compact(CompactionRequest { revision, physical: true }).await?;

@@ -12,6 +12,7 @@ use super::Size;
 use crate::scheduling::each;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const LEASE_DURATION: Duration = Duration::from_secs(40);
 /// A step has failed if it gets no nearer to its end for so long.
 const STALLED_AFTER: Duration = Duration::from_secs(180);
 
@@ -53,6 +54,29 @@ impl Load {
         Ok(self.nodes)
     }
 
+    /// Fails unless every node renews its Lease before it expires, and none was declared lost.
+    pub(crate) async fn wait_for_leases(&self) -> anyhow::Result<usize> {
+        let leases = self.client.api("coordination.k8s.io", "v1", "leases").namespace("kube-node-lease");
+        let before = leases.list(&first("")).await?.resource_version.parse::<u64>()?;
+        tokio::time::sleep(LEASE_DURATION).await;
+        let is_renewed = |lease: &&Value| {
+            let version = lease["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
+            version > Some(before) && lease["metadata"]["ownerReferences"].is_array()
+        };
+        let renewed = leases
+            .metadata_only()
+            .list(&ListOptions::default())
+            .await?
+            .items
+            .iter()
+            .filter(is_renewed)
+            .count();
+        ensure!(renewed == self.nodes, "{renewed} of {} nodes have renewed their Leases", self.nodes);
+        let lost = self.client.api("", "v1", "events").list(&first("reason=NodeNotReady")).await?;
+        ensure!(lost.items.is_empty(), "a node was declared lost");
+        Ok(self.nodes)
+    }
+
     pub(crate) async fn create(&self) -> anyhow::Result<usize> {
         let namespaces = self.client.api("", "v1", "namespaces");
         let named = |number| json!({"metadata": {"name": self.namespace(number)}});
@@ -80,6 +104,29 @@ impl Load {
         }
         self.wait_for_deployments().await?;
         Ok(chosen.count() * self.replicas)
+    }
+
+    /// Deletes every tenth Node, as a cloud does whose machines are gone. Their pods are replaced 40 s later.
+    pub(crate) async fn lose_nodes(&self) -> anyhow::Result<usize> {
+        let pods = self.client.api("", "v1", "pods").metadata_only();
+        let names = (10..=self.nodes).step_by(10).map(|number| format!("node-{number}"));
+        let on = |node: &str| ListOptions { limit: 0, ..first(&format!("spec.nodeName={node}")) };
+        let mut lost = 0;
+        for name in names.clone() {
+            lost += pods.list(&on(&name)).await?.items.len();
+        }
+        for name in names.clone() {
+            self.client.api("", "v1", "nodes").delete(&name, &DeleteOptions::default()).await?;
+        }
+        for name in names {
+            until_none(&format!("pods are on {name}"), async || Ok(pods.list(&on(&name)).await?.items.len()))
+                .await?;
+        }
+        let running = self.pods();
+        until_none("pods are missing", async || Ok(running.saturating_sub(self.count("pods").await?)))
+            .await?;
+        self.wait_for_deployments().await?;
+        Ok(lost)
     }
 
     pub(crate) async fn delete(&self) -> anyhow::Result<usize> {
@@ -171,6 +218,11 @@ impl Load {
         json!({"metadata": {"name": name}, "spec": {"replicas": self.replicas, "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}}}})
     }
+}
+
+/// Asks for the first object with these fields.
+fn first(fields: &str) -> ListOptions {
+    ListOptions { field_selector: fields.to_owned(), limit: 1, ..ListOptions::default() }
 }
 
 fn definition(number: usize) -> Value {
