@@ -136,6 +136,14 @@ pub struct Page {
     pub more: bool,
 }
 
+impl Page {
+    /// Where the next page begins.
+    pub(crate) fn next_key(&self) -> Option<Bytes> {
+        let (last, _) = self.rows.last().filter(|_| self.more)?;
+        Some([&last[..], b"\0"].concat().into())
+    }
+}
+
 /// A server's view of the key with which all servers coordinate compactions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CompactionRound {
@@ -239,7 +247,8 @@ impl Storage {
             revision,
             ..Default::default()
         };
-        self.range(request).await
+        let page = self.range(request).await?;
+        Ok(Page { revision: if revision == 0 { page.revision } else { revision }, ..page })
     }
 
     /// All rows under `prefix` at one revision, read in pages.
@@ -249,14 +258,8 @@ impl Storage {
 
     async fn list_raw(&self, prefix: &str, revision: i64) -> Result<Page, ReadError> {
         let mut all = self.page_raw(prefix, None, revision).await?;
-        if revision != 0 {
-            all.revision = revision;
-        }
-        while all.more {
-            let Some((last, _)) = all.rows.last() else { break };
-            let mut next = last.to_vec();
-            next.push(0);
-            let page = self.page_raw(prefix, Some(Bytes::from(next)), all.revision).await?;
+        while let Some(next) = all.next_key() {
+            let page = self.page_raw(prefix, Some(next), all.revision).await?;
             all.more = page.more;
             all.rows.extend(page.rows);
         }

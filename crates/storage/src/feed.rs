@@ -15,6 +15,7 @@ use std::time::Duration;
 use apimachinery::kinds::{Catalog, Resource, Text};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use supervise::Task;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -105,6 +106,8 @@ impl Drop for Waiter<'_> {
         self.0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
+
+type DecodedRow = (Bytes, ParsedKey, Result<Arc<Record>, etcd::CorruptObject>);
 
 /// Decoded changes of one revision, by resource.
 type Batch = BTreeMap<Text, Vec<ItemChange>>;
@@ -215,18 +218,17 @@ impl Feed {
     async fn resync(&self, shutdown: &CancellationToken) -> Result<(), Ended> {
         let read = tokio::select! {
             () = shutdown.cancelled() => return Err(Ended::Shutdown),
-            read = self.storage.list_all() => read,
+            read = self.read_all() => read,
         };
-        let (page, mut undecrypted) = read.map_err(|error| match error {
+        let (rows, revision) = read.map_err(|error| match error {
             ReadError::Compacted => Ended::Stale("the range was compacted while it was read".to_owned()),
             other => Ended::Broken(other.to_string()),
         })?;
         let _applying = self.cache.lock_for_feed();
         let mut found: HashMap<Text, Objects> = HashMap::new();
         let mut unreadable = BTreeMap::new();
-        for (key, stored) in page.rows {
-            let Some(parsed) = self.parse(&key) else { continue };
-            let record = match decode(&key, &parsed, &stored, &mut undecrypted) {
+        for (key, parsed, decoded) in rows {
+            let record = match decoded {
                 Ok(record) => Some(record),
                 Err(corrupt) => {
                     unreadable.insert(String::from_utf8_lossy(&key).into_owned(), corrupt);
@@ -240,15 +242,39 @@ impl Feed {
         }
         self.storage.unreadable().replace(unreadable, |key| self.parse(key.as_bytes()).is_some());
         found.keys().for_each(|prefix| drop(self.cache.kind_of(prefix)));
-        self.cache.begin_at(self.store, page.revision);
+        self.cache.begin_at(self.store, revision);
         for (prefix, kind) in self.cache.kinds().into_iter().filter(|(prefix, _)| self.follows(prefix)) {
             let objects = found.remove(&prefix).unwrap_or_default();
-            self.replace(Catalog::newest().find_storage(&prefix), &kind, objects, page.revision);
+            self.replace(Catalog::newest().find_storage(&prefix), &kind, objects, revision);
         }
         self.readers.iter().for_each(|reader| reader.settled(&self.cache));
-        self.publish(page.revision);
-        tracing::debug!(revision = page.revision, "listed all objects");
+        self.publish(revision);
+        tracing::debug!(revision, "listed all objects");
         Ok(())
+    }
+
+    /// All objects at one revision. Another task decodes each page while the next one is read.
+    async fn read_all(&self) -> Result<(Vec<DecodedRow>, i64), ReadError> {
+        let (mut all, mut start, mut revision) = (Vec::new(), None, 0);
+        let mut decoding: Option<Task<Vec<DecodedRow>>> = None;
+        loop {
+            let is_read = decoding.is_some() && start.is_none();
+            let read = if is_read { None } else { Some(self.storage.page_of_all(start, revision).await?) };
+            if let Some(mut task) = decoding.take() {
+                all.extend(task.join().await.ok_or(ReadError::Unavailable("the server stops".to_owned()))?);
+            }
+            let Some((page, mut undecrypted)) = read else { return Ok((all, revision)) };
+            (start, revision) = (page.next_key(), page.revision);
+            let own =
+                page.rows.into_iter().filter_map(|(key, stored)| Some((self.parse(&key)?, key, stored)));
+            let own: Vec<_> = own.collect();
+            let decode = move |(parsed, key, stored)| {
+                let decoded = decode(&key, &parsed, &stored, &mut undecrypted);
+                (key, parsed, decoded)
+            };
+            decoding =
+                Some(Task::spawn("decoder of a page", async { own.into_iter().map(decode).collect() }));
+        }
     }
 
     fn replace(&self, resource: Option<&Arc<Resource>>, kind: &KindCache, objects: Objects, revision: i64) {

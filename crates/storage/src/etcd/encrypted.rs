@@ -79,13 +79,17 @@ impl Storage {
         }
     }
 
-    /// All rows under the prefix, decrypted as far as possible.
-    pub(crate) async fn list_all(&self) -> Result<(Page, Undecrypted), ReadError> {
-        let mut all = self.list_raw(&self.root(), 0).await?;
-        let Some(encryption) = &self.encryption else { return Ok((all, Undecrypted::new())) };
-        let values = all.rows.iter_mut().map(|(key, stored)| (&*key, stored.revision, &mut stored.value));
+    /// A page of all rows, decrypted as far as possible. With `revision` 0, reads the latest state.
+    pub(crate) async fn page_of_all(
+        &self,
+        start: Option<Bytes>,
+        revision: i64,
+    ) -> Result<(Page, Undecrypted), ReadError> {
+        let mut page = self.page_raw(&self.root(), start, revision).await?;
+        let Some(encryption) = &self.encryption else { return Ok((page, Undecrypted::new())) };
+        let values = page.rows.iter_mut().map(|(key, stored)| (&*key, stored.revision, &mut stored.value));
         let undecrypted = decrypt_all(encryption, values.collect(), READ_WAIT_MAX).await;
-        Ok((all, undecrypted))
+        Ok((page, undecrypted))
     }
 
     /// Resolves when a value that the feed could not decrypt becomes readable, for example because a KMS plugin answers
