@@ -65,11 +65,14 @@ pub(crate) struct Size {
     services: Option<usize>,
     #[arg(long, default_value_t = Size::default().namespaces)]
     namespaces: usize,
+    /// Kubernetes' published limits, in proportion: for each node a namespace with one Deployment and two Services
+    #[arg(long, conflicts_with_all = ["replicas", "services", "namespaces"])]
+    envelope: bool,
 }
 
 impl Default for Size {
     fn default() -> Size {
-        Size { pods_per_node: 30, replicas: 150, services: None, namespaces: 50 }
+        Size { pods_per_node: 30, replicas: 150, services: None, namespaces: 50, envelope: false }
     }
 }
 
@@ -89,7 +92,8 @@ struct Cost {
 
 #[expect(clippy::print_stdout, reason = "the command's answer")]
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let fills_a_deployment = |nodes: &usize| nodes * options.size.pods_per_node >= options.size.replicas;
+    let fills_a_deployment =
+        |nodes: &usize| options.size.envelope || nodes * options.size.pods_per_node >= options.size.replicas;
     ensure!(
         options.size.replicas > 0 && options.size.namespaces > 0,
         "--replicas and --namespaces: numbers from 1 on"

@@ -38,6 +38,17 @@ impl fmt::Display for Load {
 
 impl Load {
     pub(crate) fn new(client: Client, size: &Size, nodes: usize) -> Load {
+        if size.envelope {
+            let replicas = size.pods_per_node;
+            return Load {
+                client,
+                nodes,
+                deployments: nodes,
+                replicas,
+                services: 2 * nodes,
+                namespaces: nodes,
+            };
+        }
         let deployments = nodes * size.pods_per_node / size.replicas;
         let services = size.services.unwrap_or(deployments / 2);
         let namespaces = size.namespaces;
@@ -122,9 +133,6 @@ impl Load {
             until_none(&format!("pods are on {name}"), async || Ok(pods.list(&on(&name)).await?.items.len()))
                 .await?;
         }
-        let running = self.pods();
-        until_none("pods are missing", async || Ok(running.saturating_sub(self.count("pods").await?)))
-            .await?;
         self.wait_for_deployments().await?;
         Ok(lost)
     }
@@ -175,6 +183,9 @@ impl Load {
     }
 
     async fn wait_for_deployments(&self) -> anyhow::Result<()> {
+        // The Deployment that is looked at may be the last one to get its pods.
+        let missing = async || Ok(self.pods().saturating_sub(self.count("pods").await?));
+        until_none("pods are missing", missing).await?;
         // Counts old and missing pods, plus a penalty until the controller has observed the change.
         let distance = |deployment: &Value| {
             let status = &deployment["status"];
