@@ -2,7 +2,7 @@
 //!
 //! Invariants: no I/O; only the engine's task changes them. Objects are stored as text, which is shared with the
 //! informers. The decoded form of a changed object, or of one that a plan reads, is dropped some time after the last
-//! use.
+//! use. Plans that read many pods take their summaries instead (cache/summary.rs).
 //! Not here: receiving events (engine/informers.rs).
 
 mod summary;

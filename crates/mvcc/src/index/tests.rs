@@ -59,6 +59,14 @@ fn a_deleted_key_leaves_the_index_after_its_deletion_was_compacted() {
 }
 
 #[test]
+fn a_slice_of_a_compaction_passes_many_keys_without_garbage() {
+    let mut index = Index::default();
+    (0..5000_u32).for_each(|number| index.push(&number.to_be_bytes(), |_| Some((state(2, 2, 1), 0))));
+    let next = index.compact(9, &[], 100, |_| panic!("there is no garbage"));
+    assert_eq!(next.as_deref(), Some(&3200_u32.to_be_bytes()[..]));
+}
+
+#[test]
 fn a_range_with_its_end_before_its_start_is_empty() {
     let index = example();
     let range = KeyRange::from_wire("z".into(), "a".into());
