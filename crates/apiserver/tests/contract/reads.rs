@@ -48,6 +48,17 @@ async fn a_list_shows_every_acknowledged_write_even_one_of_another_server() {
 }
 
 #[tokio::test]
+async fn a_server_starts_with_all_objects_of_a_store_that_it_reads_in_pages() {
+    let etcd = FakeEtcd::new();
+    let stored: Vec<String> = (0..2001).map(|number| format!("m{number:04}")).collect();
+    for name in &stored {
+        let value = json!({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": name, "namespace": "default"}});
+        etcd.put(&format!("/registry/configmaps/default/{name}"), &value.to_string());
+    }
+    assert_eq!(names(&start_on(etcd).await.get(MAPS).await.json()), stored);
+}
+
+#[tokio::test]
 async fn a_list_is_paged_at_one_revision_whatever_happens_meanwhile() {
     let server = start().await;
     for name in ["a", "b", "c", "d", "e"] {
