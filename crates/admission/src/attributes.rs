@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use apiconfig::Config;
 use apimachinery::Value;
+use apimachinery::json::RemovedFields;
 use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
 use apirequest::User;
 use apirequest::blocking::BlockingPool;
 use apirequest::options::WriteOptions;
 use auth::authz::{self, Authorizer, Decision};
+use parking_lot::Mutex;
 use storage::object::Object;
 use storage::resources::ResourceId;
 use storage::{Cacher, group_resource};
@@ -78,6 +80,8 @@ pub struct Attributes<'a> {
     pub name: &'a str,
     /// The stored object before an update or delete.
     pub old: Option<&'a Value>,
+    /// The lists and maps that the client has sent empty.
+    pub empty_fields: &'a Mutex<RemovedFields>,
 }
 
 impl<'a> Attributes<'a> {

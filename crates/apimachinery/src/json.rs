@@ -5,6 +5,8 @@
 //! where Go always writes them, quantities and times are canonical. Texts of errors are upstream's.
 //! Not here: defaults, validation.
 
+mod empty;
+mod mismatch;
 mod syntax;
 pub mod text;
 mod typed;
@@ -14,7 +16,8 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::map::Entry;
 
-pub use typed::{TypeError, prune, prune_changed, prune_sent};
+pub use empty::RemovedFields;
+pub use typed::{Decoder, TypeError, prune, prune_changed, prune_sent, read_sent};
 pub(crate) use typed::{absent, is_omitted, is_zero, zero};
 
 use crate::{Object, Value};
@@ -92,7 +95,7 @@ pub fn cannot_be_handled(kind: &str, version: &str, reason: impl fmt::Display) -
 
 /// What Go says of a document that is not of the type that it reads.
 pub fn cannot_unmarshal(document: &Value, into: &str) -> String {
-    format!("json: cannot unmarshal {} into Go value of type {into}", typed::name_of(document))
+    format!("json: cannot unmarshal {} into Go value of type {into}", mismatch::name_of(document))
 }
 
 /// `strict decoding error: unknown field "spec.foo", duplicate field "spec.bar"`

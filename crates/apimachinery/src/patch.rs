@@ -42,7 +42,7 @@ impl PatchError {
 }
 
 /// A tree as Go prints it: `map[a:1 b:[x y]]`.
-fn go_text(value: &Value) -> String {
+pub fn go_text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),
         Value::String(text) => text.clone(),

@@ -212,6 +212,10 @@ pub struct Options {
     pub(crate) reset_fields: FieldPaths,
     /// Finalizers need no domain
     pub(crate) has_plain_finalizers: bool,
+    /// The same for a write to `/status`
+    pub(crate) status_has_plain_finalizers: bool,
+    /// A new object without labels gets those of its template, including the generated ones
+    pub inherits_labels: bool,
     /// As stored
     pub size_bytes_max: usize,
     /// A completed DELETE returns the object instead of a Status. Upstream: `ReturnDeletedObject`
@@ -259,6 +263,8 @@ impl Options {
         size_bytes_max: 1_570_000,
         reset_fields: &[&["status"]],
         has_plain_finalizers: false,
+        status_has_plain_finalizers: false,
+        inherits_labels: false,
         returns_deleted_object: false,
         orphans_by_default: false,
         orphaning_warning: None,

@@ -43,7 +43,7 @@ pub fn update(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> 
 }
 
 fn update_whole(gates: &Gates, resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
-    let (rules, mut errors) = (resource.rules(), metadata_update(gates, resource, new, old));
+    let (rules, mut errors) = (resource.rules(), metadata_update(gates, resource, Part::Main, new, old));
     let Options { name_format, prefix_check, .. } = *resource.options();
     if prefix_check == PrefixCheck::Always && meta::of(new).generate_name() != meta::of(old).generate_name() {
         errors.extend(collect_errors(new, |at| metadata::prefix(metadata_of(at), name_format)));
@@ -72,13 +72,13 @@ pub fn update_part_with(
         return if part == Part::Main {
             update_whole(gates, resource, new, old)
         } else {
-            metadata_update(gates, resource, new, old)
+            metadata_update(gates, resource, part, new, old)
         };
     };
     if let Some(why) = subresource.refusal(old) {
         return collect_errors(new, |at| at.child(WHOLE_OBJECT).forbidden(why));
     }
-    let mut errors = metadata_update(gates, resource, new, old);
+    let mut errors = metadata_update(gates, resource, part, new, old);
     // A subresource that changes the spec has all rules of its kind, and its own rules about what may change.
     if matches!(part, Part::EphemeralContainers | Part::Resize) {
         errors.extend(ratcheted(gates, resource, new, old, &|at| resource.rules().validate(at, Some(old))));
@@ -210,8 +210,11 @@ fn forbidden_changes(
 
 /// Whether all fields are equal that the rules of any kind read. Only some metadata fields are not read.
 fn has_same_content(new: &Value, old: &Value) -> bool {
-    fn read(metadata: ObjectMeta<'_>) -> (&Value, [&str; 3]) {
-        (metadata.annotations().json(), [metadata.name(), metadata.namespace(), metadata.uid()])
+    fn read(metadata: ObjectMeta<'_>) -> (&Value, [&str; 4]) {
+        (
+            metadata.annotations().json(),
+            [metadata.name(), metadata.generate_name(), metadata.namespace(), metadata.uid()],
+        )
     }
     let (Some(new), Some(old)) = (new.as_object(), old.as_object()) else { return false };
     new.len() == old.len()
@@ -224,11 +227,19 @@ fn has_same_content(new: &Value, old: &Value) -> bool {
 
 /// Upstream validates the metadata of an update twice, in the generic registry and in that of the kind, and lists each
 /// error twice.
-fn metadata_update(gates: &Gates, resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
+fn metadata_update(
+    gates: &Gates,
+    resource: &Resource,
+    part: Part,
+    new: &Value,
+    old: &Value,
+) -> Vec<FieldError> {
     let old = PartialObjectMetadata::of(old).metadata();
     let mut errors = collect_errors_with(gates, new, |at| metadata::update(metadata_of(at), old));
     errors.extend(errors.clone());
-    errors.extend(collect_errors(new, |at| finalizers(resource, at)));
+    if part != Part::Status || !resource.options().status_has_plain_finalizers {
+        errors.extend(collect_errors(new, |at| finalizers(resource, at)));
+    }
     errors
 }
 

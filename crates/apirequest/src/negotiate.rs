@@ -97,7 +97,10 @@ pub fn output_format(headers: &HeaderMap, query: &str, offer: Offer) -> Result<O
     }
     let (format, shape) = match &*accept {
         "" | "*/*" | JSON => (Format::Json, Shape::Object),
-        accept => choose(accept, offer).ok_or_else(|| not_acceptable(accept))?,
+        // Only the routes of built-in kinds, which have protobuf, refuse `application/*`.
+        accept => choose(accept, offer)
+            .filter(|_| !offer.protobuf || is_routed(accept))
+            .ok_or_else(|| not_acceptable(accept, offer))?,
     };
     Ok(OutputFormat {
         format,
@@ -108,15 +111,19 @@ pub fn output_format(headers: &HeaderMap, query: &str, offer: Offer) -> Result<O
 }
 
 /// Upstream's router refuses unknown media types before its endpoints see the request, with a different text.
-fn not_acceptable(accept: &str) -> Status {
-    let is_known = |clause: &str| {
-        let media_type = clause.split(';').next().unwrap_or_default().trim();
-        MEDIA_TYPES.contains(&media_type) || matches!(media_type, "*/*" | "application/*")
-    };
-    if accept.split(',').any(is_known) {
+fn is_routed(accept: &str) -> bool {
+    let mut media_types = accept.split(',').map(|clause| clause.split(';').next().unwrap_or_default().trim());
+    media_types.any(|media_type| media_type == "*/*" || MEDIA_TYPES.contains(&media_type))
+}
+
+fn not_acceptable(accept: &str, offer: Offer) -> Status {
+    if is_routed(accept) {
         return Status::not_acceptable(MEDIA_TYPES);
     }
-    let text = format!("406: Not Acceptable\n\nAvailable representations: {}", MEDIA_TYPES.join(", "));
+    let mut text = format!("406: Not Acceptable\n\nAvailable representations: {}", MEDIA_TYPES.join(", "));
+    if offer.shapes == Some(true) {
+        text += &format!(", {JSON};stream=watch, {PROTOBUF};stream=watch");
+    }
     Status::refused_early(406, &text)
 }
 

@@ -200,6 +200,7 @@ impl<'a> Call<'a> {
             applies: false,
             is_of_collection: false,
             conversions: Default::default(),
+            empty_fields: Default::default(),
             options,
             deadline: self.deadline(),
             notes: Some(self.request.notes()),

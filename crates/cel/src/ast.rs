@@ -13,15 +13,15 @@ pub(crate) struct Dialect {
     pub(crate) patches: bool,
     /// `cel.bind`
     pub(crate) bindings: bool,
-    /// `quantity.sign()` besides `sign(quantity)`
-    pub(crate) sign_as_member: bool,
+    /// `quantity.sign()` besides `sign(quantity)`, and `existsOne` with one variable
+    pub(crate) own_spellings: bool,
     /// Only the functions that this release of Kubernetes has
     pub(crate) oldest: Option<Release>,
 }
 
 impl Default for Dialect {
     fn default() -> Dialect {
-        Dialect { patches: false, bindings: true, sign_as_member: true, oldest: None }
+        Dialect { patches: false, bindings: true, own_spellings: true, oldest: None }
     }
 }
 

@@ -382,7 +382,7 @@ impl Checker<'_> {
         let mut found: Option<Type> = None;
         for overload in overloads.iter().filter(|overload| overload.member == member) {
             if overload.args.len() != args.len()
-                || overload.id == "member_sign" && !self.dialect.sign_as_member
+                || overload.id == "member_sign" && !self.dialect.own_spellings
             {
                 continue;
             }

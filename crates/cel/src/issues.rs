@@ -38,6 +38,9 @@ pub fn display(source: &str, issues: &[Issue]) -> String {
 
 fn one(source: &str, issue: &Issue) -> String {
     let Some(at) = issue.at else { return format!("ERROR: <input>:-1:0: {}", issue.message) };
+    if source.is_empty() {
+        return format!("ERROR: <input>:1:0: {}", issue.message);
+    }
     let before = source.get(..at).unwrap_or(source);
     let line_number = before.matches('\n').count() + 1;
     let start = before.rfind('\n').map_or(0, |end| end + 1);

@@ -89,7 +89,7 @@ impl Environment {
 
     /// For new expressions: refuses what kube-apiserver does not compile. `bindings` keeps `cel.bind`.
     pub(crate) fn for_new_expressions(self, bindings: bool) -> Environment {
-        Environment { dialect: Dialect { bindings, sign_as_member: false, ..self.dialect }, ..self }
+        Environment { dialect: Dialect { bindings, own_spellings: false, ..self.dialect }, ..self }
     }
 
     pub(crate) fn compatible_with(self, oldest: Option<Release>) -> Environment {

@@ -12,7 +12,7 @@ use rand::Rng as _;
 use storage::crd::{GROUP, PLURAL};
 use storage::etcd::{Created, ExtraOp};
 use storage::object::Object;
-use storage::{conversion, group_kind, group_resource};
+use storage::{conversion, group_resource};
 use tokio::time::Instant;
 
 use crate::generic::{ATTEMPTS_MAX, encode};
@@ -35,6 +35,20 @@ enum Stored {
     Conflict,
 }
 
+/// Who decides the labels of a new object. After the defaults, inherited labels look like ones that a client has sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Labels {
+    Client,
+    Strategy,
+}
+
+impl Labels {
+    fn of(write: &Write<'_>, sent: &Value) -> Labels {
+        let has_own = write.stored().options().inherits_labels && meta::of(sent).labels().next().is_some();
+        if has_own { Labels::Client } else { Labels::Strategy }
+    }
+}
+
 impl Registry {
     pub(crate) async fn create_object(
         &self,
@@ -42,6 +56,7 @@ impl Registry {
         name_in_path: &str,
         mut value: Value,
     ) -> Result<Arc<Object>, Status> {
+        let labels = Labels::of(write, &value);
         begin(write, &mut value);
         let sent = meta::of(&value);
         let asked = if sent.name().is_empty() { sent.generate_name() } else { sent.name() }.to_owned();
@@ -73,7 +88,7 @@ impl Registry {
                 meta::of_mut(&mut value).set_name(&name);
             }
             last_name = meta::of(&value).name().to_owned();
-            let (value, extra, charge) = self.prepare_named(write, value, &last_name).await?;
+            let (value, extra, charge) = self.prepare_named(write, value, &last_name, labels).await?;
             let stored = self.create_stored(write, value, &last_name, &extra).await?;
             match &stored {
                 Stored::Object(object) => {
@@ -118,13 +133,14 @@ impl Registry {
         }
         let (mut batches, mut together) = (Vec::new(), Vec::new());
         for (write, mut value) in objects {
+            let labels = Labels::of(&write, &value);
             begin(&write, &mut value);
             let name = meta::of(&value).name().to_owned();
             let attributes = self.attributes(&write, Operation::Create, &name, None);
             self.mutate_new(&attributes, &mut value).await?;
             identify(&write, &mut value);
             // A new cluster has no quotas.
-            let (mut value, mut operations, _) = self.prepare_named(&write, value, &name).await?;
+            let (mut value, mut operations, _) = self.prepare_named(&write, value, &name, labels).await?;
             let key = self.storage.key(write.stored(), &write.item(&name));
             let text = encode(&write, &mut value)?.text().clone();
             operations.push(ExtraOp::Create { key, value: text });
@@ -144,6 +160,7 @@ impl Registry {
         write: &Write<'_>,
         mut value: Value,
         name: &str,
+        labels: Labels,
     ) -> Result<(Value, Vec<ExtraOp>, Charge), Status> {
         if write.resource.custom.is_some() {
             // A status that is ignored is not validated either.
@@ -166,7 +183,11 @@ impl Registry {
         let gates = config.feature_gates.gates();
         crate::disabled_fields::drop_disabled(gates, write.stored(), &mut value, None);
         write.warn(|| validate::prepare_warnings(write.resource, &value));
+        let own_labels = (labels == Labels::Client).then(|| meta::of(&value).field("labels").cloned());
         rest::prepare_create(write.ruled_by(), &mut value, &write.context());
+        if let Some(labels) = own_labels {
+            meta::of_mut(&mut value).set("labels", labels);
+        }
         let extension = Extension::of(write.stored());
         let mut extra = match extension {
             Extension::Service => {
@@ -177,13 +198,15 @@ impl Registry {
         if let Extension::Devices(kind) = extension {
             errors.extend(Box::pin(devices::validate_create(&self.environment, write, kind, &value)).await?);
         }
+        let with_empty = write.with_empty_fields(gates, &value, None);
+        let sent = with_empty.as_ref().unwrap_or(&value);
         if !custom && !write.is_own() {
-            errors.extend(validate::create_with(gates, write.resource, &value));
+            errors.extend(validate::create_with(gates, write.resource, sent));
         }
         errors.extend(cluster_policy::validate(config, write.stored(), &value, None));
-        errors.extend(self.rules.validate_definition(write.stored(), Part::Main, &value, None).await?);
+        errors.extend(self.rules.validate_definition(write.stored(), Part::Main, sent, None).await?);
         if !errors.is_empty() {
-            return Err(Status::invalid(group_kind(write.stored()), name, &errors));
+            return Err(write.invalid(name, errors));
         }
         crate::escalation::check_parameters(&self.environment, write, &value, None).await?;
         write.warn(|| validate::warnings_with(gates, write.resource, &value));

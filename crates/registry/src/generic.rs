@@ -121,6 +121,7 @@ impl Registry {
             operation,
             name,
             old,
+            empty_fields: &write.empty_fields,
         }
     }
 

@@ -13,8 +13,8 @@ use apimachinery::{defaults, meta, rest, validate};
 use apirequest::options;
 use storage::conversion::{self, view};
 use storage::etcd::{ExtraOp, Swapped};
+use storage::group_resource;
 use storage::object::Object;
-use storage::{group_kind, group_resource};
 
 use crate::generic::{ATTEMPTS_MAX, encode, same_content};
 use crate::strategy::{Extension, devices, pod_certificates};
@@ -246,8 +246,12 @@ impl Registry {
                 Box::pin(devices::validate_update(&self.environment, write, kind, part, source, &new, known))
                     .await?;
         }
+        let with_empty = (part == Part::Main)
+            .then(|| write.with_empty_fields(gates, &new, Some(before.value())))
+            .flatten();
+        let sent = with_empty.as_ref().unwrap_or(&new);
         if !custom && (part != Part::Main || !write.is_own()) {
-            errors.extend(validate::update_part_with(gates, resource, part, &new, known));
+            errors.extend(validate::update_part_with(gates, resource, part, sent, known));
         } else if part != Part::Main || !write.is_own() {
             let gates = gates.clone();
             let validate = move |resource: &Resource, new: &Value, old: &Value| {
@@ -259,12 +263,12 @@ impl Registry {
             self.rules.validate_object(write, &new, Some(shown.value()), &mut errors).await?;
         }
         errors.extend(cluster_policy::validate(config, stored, &new, Some(before.value())));
-        errors.extend(self.rules.validate_definition(stored, part, &new, Some(before.value())).await?);
+        errors.extend(self.rules.validate_definition(stored, part, sent, Some(before.value())).await?);
         if extension == Extension::PodCertificateRequest && errors.is_empty() {
             errors = Box::pin(pod_certificates::validate_answer(&self.environment, write, &new, known)).await;
         }
         if !errors.is_empty() {
-            return Err(Status::invalid(group_kind(stored), name, &errors));
+            return Err(write.invalid(name, errors));
         }
         crate::escalation::check_parameters(&self.environment, write, &new, Some(old.value())).await?;
         write.warn(|| validate::part_warnings_with(gates, resource, part, &new, before.value()));

@@ -6,16 +6,20 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::gates::Gates;
+use apimachinery::json::RemovedFields;
 use apimachinery::kinds::Resource;
 use apimachinery::rest::{Caller, Context};
+use apimachinery::status::{FieldError, Status};
 use apimachinery::views::View;
 use apimachinery::views::metav1::PartialObjectMetadata;
 use apimachinery::{Value, meta};
 use apirequest::options::WriteOptions;
 use apirequest::{User, now_s};
+use parking_lot::Mutex;
 use storage::conversion::Conversions;
-use storage::item;
 use storage::ownership::SERVER_MANAGER;
+use storage::{group_kind, item};
 use tokio::time::Instant;
 
 /// For writes without a waiting client.
@@ -36,6 +40,8 @@ pub struct Write<'a> {
     /// Whether the request names a collection. Admission then gets no name for its items.
     pub is_of_collection: bool,
     pub conversions: Conversions,
+    /// The lists and maps that the client has sent empty. Each attempt of a patch sets them anew.
+    pub empty_fields: Mutex<RemovedFields>,
     pub deadline: Instant,
     /// The audit record for warnings and annotations; `None` for writes without a request.
     pub notes: Option<&'a audit::Context>,
@@ -59,6 +65,7 @@ impl<'a> Write<'a> {
             applies: false,
             is_of_collection: false,
             conversions: Conversions::default(),
+            empty_fields: Mutex::default(),
             deadline: Instant::now() + SERVER_TIMEOUT,
             notes: None,
         }
@@ -79,6 +86,19 @@ impl Write<'_> {
     /// loopback addresses.
     pub fn is_own(&self) -> bool {
         self.caller.is_server
+    }
+
+    /// The object with the empty fields that validation may refuse; `None` if it has none.
+    pub(crate) fn with_empty_fields(&self, gates: &Gates, new: &Value, old: Option<&Value>) -> Option<Value> {
+        let mut sent = self.empty_fields.lock().restored(new)?;
+        crate::disabled_fields::drop_disabled(gates, self.stored(), &mut sent, old);
+        Some(sent)
+    }
+
+    /// The refusal of an invalid object.
+    pub(crate) fn invalid(&self, name: &str, mut errors: Vec<FieldError>) -> Status {
+        self.empty_fields.lock().quote_in(&mut errors);
+        Status::invalid(group_kind(self.stored()), name, &errors)
     }
 
     /// Sends warnings to the client, if there is one.

@@ -46,7 +46,10 @@ pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<()
     let own = Pod::of(pod).spec().overhead();
     match class.as_ref().and_then(|class| RuntimeClass::of(class.value()).overhead().option()) {
         Some(overhead) => attributes.require(own.is_same(overhead.pod_fixed()), Conflict::OtherOverhead),
-        None => attributes.require(own.is_empty(), Conflict::UndefinedOverhead),
+        None => {
+            let is_set = !own.is_empty() || attributes.empty_fields.lock().contains("spec.overhead");
+            attributes.require(!is_set, Conflict::UndefinedOverhead)
+        }
     }
 }
 

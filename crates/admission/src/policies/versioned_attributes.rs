@@ -147,6 +147,8 @@ impl<'a> VersionedAttributes<'a> {
                 Status::invalid(GroupKind::new("autoscaling", "Scale"), self.attributes.name, &errors)
             })?;
         }
+        // Upstream has encoded and decoded the object, which forgets what was empty.
+        *self.attributes.empty_fields.lock() = json::RemovedFields::default();
         keep_identity(&mut whole, value, self.attributes.operation);
         *value = self.converted(whole, from, self.form).await?;
         managed_fields::fold(value);

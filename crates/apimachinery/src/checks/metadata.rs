@@ -53,13 +53,31 @@ pub(crate) fn create(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>
     common(metadata);
 }
 
+/// The template of a claim has only labels and annotations.
+pub(crate) fn of_claim_template(metadata: ObjectMetaAt<'_>) {
+    labels::annotations(metadata.annotations());
+    labels::labels(metadata.labels());
+    for (name, field) in metadata.members().filter(|(_, field)| field.is_set()) {
+        match name {
+            "annotations" | "labels" => {}
+            // Upstream derives the path from the name in Go.
+            "uid" => metadata.child("uID").forbidden("cannot be set"),
+            _ => field.forbidden("cannot be set"),
+        }
+    }
+}
+
 pub(crate) fn prefix(metadata: ObjectMetaAt<'_>, format: fn(&str) -> Vec<String>) {
     let prefix = metadata.generate_name();
-    // The generated characters follow a dash at the end, so ignore it.
     if !prefix.is_empty() {
-        let masked = prefix.text().strip_suffix('-').map(|start| format!("{start}a"));
-        format(masked.as_deref().unwrap_or(prefix.text())).into_iter().for_each(|why| prefix.invalid(why));
+        format(&as_name(prefix.text())).into_iter().for_each(|why| prefix.invalid(why));
     }
+}
+
+/// The generated characters follow a dash at the end of a prefix. Upstream ignores it, and also the byte before it.
+pub(crate) fn as_name(prefix: &str) -> String {
+    let start = prefix.strip_suffix('-').and_then(|start| start.get(..start.len().checked_sub(1)?));
+    start.map_or_else(|| prefix.to_owned(), |start| format!("{start}a"))
 }
 
 pub(crate) fn update(metadata: ObjectMetaAt<'_>, old: ObjectMeta<'_>) {

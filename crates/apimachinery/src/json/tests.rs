@@ -205,10 +205,7 @@ fn schemas_of_custom_resources_keep_their_mixed_forms() {
                 r#"{"items":{"type":"string"},"additionalProperties":false}"#,
                 r#"{"items":{"type":"string"},"additionalProperties":false}"#,
             ),
-            (
-                r#"{"items":[{"type":"string","x":1}]}"#,
-                r#"{"items":[{"type":"string"}]} strict decoding error: unknown field "items[0].x""#,
-            ),
+            (r#"{"items":[{"type":"string","x":1}]}"#, r#"{"items":[{"type":"string"}]}"#),
             (
                 r#"{"dependencies":{"a":["b"],"c":{"type":"object"}},"default":{"any":[1]},"enum":["a",null]}"#,
                 r#"{"dependencies":{"a":["b"],"c":{"type":"object"}},"default":{"any":[1]},"enum":["a",null]}"#,

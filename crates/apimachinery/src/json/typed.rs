@@ -3,15 +3,16 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{COMPLAINTS_MAX, is_same, item, member, prefix};
+use super::mismatch::{text_mismatch, tree_mismatch};
+use super::{COMPLAINTS_MAX, RemovedFields, is_same, item, member, prefix};
 use crate::schema::{Field, Kind, Schema, Type};
 use crate::{Object, Value, quantity, time};
 
 /// Most values that are added to one document: `{}` in a list can stand for a struct of a hundred times its size.
 const ZEROS_MAX: usize = 200_000;
 
-/// Types and fields in which validation refuses an empty list or map, but not an absent one. Elsewhere the two are the
-/// same here.
+/// Types and fields whose empty list or map stays in the object, because validation always refuses it. Any other is
+/// removed (empty.rs).
 const REFUSED_IF_EMPTY: &[(&str, &str)] = &[
     ("apiextensions.v1.JSONSchemaProps", "dependencies"),
     ("autoscaling.v2.HPAScalingRules", "policies"),
@@ -31,6 +32,15 @@ pub enum TypeError {
     Malformed(String),
     #[error("no type {0} in the schema")]
     NoSuchType(String),
+}
+
+/// How upstream fills its structs. The two word their errors differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decoder {
+    /// From JSON: a whole object, or the result of a JSON Patch or a merge patch
+    Text,
+    /// From a tree: the result of a strategic merge patch or an apply
+    Tree,
 }
 
 fn place(owner: &str, path: &str) -> String {
@@ -61,7 +71,19 @@ pub fn prune_sent(
     value: &mut Value,
     known: &Value,
 ) -> Result<Vec<String>, TypeError> {
-    Walk { keeps_empty_lists: true, ..Walk::new(schema) }.document(type_name, value, known)
+    read_sent(schema, type_name, value, known, Decoder::Text).map(|(unknown, _)| unknown)
+}
+
+/// Like [`prune_sent`], and also returns the lists and maps that were empty.
+pub fn read_sent(
+    schema: &Schema,
+    type_name: &str,
+    value: &mut Value,
+    known: &Value,
+    decoder: Decoder,
+) -> Result<(Vec<String>, RemovedFields), TypeError> {
+    let mut walk = Walk { is_sent: true, decoder, ..Walk::new(schema) };
+    Ok((walk.document(type_name, value, known)?, walk.empty))
 }
 
 struct Walk<'a> {
@@ -72,17 +94,27 @@ struct Walk<'a> {
     zeros: usize,
     /// In the fraction of a MicroTime
     needs_six_digits: bool,
-    /// Of the fields that Go always writes
-    keeps_empty_lists: bool,
+    /// The object comes from a client: empty lists and maps are noted, and lists that Go always writes stay
+    is_sent: bool,
+    empty: RemovedFields,
+    decoder: Decoder,
 }
 
 impl<'a> Walk<'a> {
     fn new(schema: &'a Schema) -> Walk<'a> {
-        Walk { schema, unknown: Vec::new(), zeros: 0, needs_six_digits: true, keeps_empty_lists: false }
+        Walk {
+            schema,
+            unknown: Vec::new(),
+            zeros: 0,
+            needs_six_digits: true,
+            is_sent: false,
+            empty: RemovedFields::default(),
+            decoder: Decoder::Text,
+        }
     }
 
     fn document(
-        mut self,
+        &mut self,
         type_name: &str,
         value: &mut Value,
         known: &Value,
@@ -90,12 +122,12 @@ impl<'a> Walk<'a> {
         // Schedulers of earlier releases write the times of their Decisions without a fraction.
         self.needs_six_digits = !type_name.starts_with("binnacle.");
         self.reference(type_name, value, Some(known))?;
-        Ok(self.unknown.into_iter().map(|path| format!("unknown field \"{path}\"")).collect())
+        Ok(self.unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect())
     }
 
     fn object(&mut self, type_: &Type, value: &mut Value, known: Option<&Value>) -> Result<(), TypeError> {
         let Value::Object(members) = value else {
-            return Err(mismatch(value, &Kind::Ref(type_.name)));
+            return Err(self.mismatch(value, &Kind::Ref(type_.name)));
         };
         let known = known.and_then(Value::as_object);
         let mut error = None;
@@ -138,16 +170,20 @@ impl<'a> Walk<'a> {
         if value.is_null() {
             return Ok(false);
         }
-        let from = self.unknown.len();
+        let (from, empty_from) = (self.unknown.len(), self.empty.count());
         let read = match &field.kind {
             Kind::Ref(name) => self.reference(name, value, known),
             kind => self.value(kind, value),
         };
         read.map_err(|error| error.inside(type_, name))?;
         prefix(&mut self.unknown, from, |inner| member(name, inner));
+        self.empty.prefix(empty_from, || name.to_owned());
         // An empty list comes back as null.
         let list = matches!(field.kind, Kind::Array(_) | Kind::Map(_) | Kind::Bytes);
-        let is_written = field.keep_empty && (!list || self.keeps_empty_lists && value.is_array());
+        if list && self.is_sent && is_zero(value) {
+            self.empty.add(name, value.clone());
+        }
+        let is_written = field.keep_empty && (!list || self.is_sent && value.is_array());
         let stays = field.pointer || is_written || !is_empty(field, value);
         Ok(stays || list && REFUSED_IF_EMPTY.contains(&(type_.name, field.name)))
     }
@@ -156,11 +192,14 @@ impl<'a> Walk<'a> {
         match kind {
             Kind::String if value.is_string() => Ok(()),
             Kind::Bool if value.is_boolean() => Ok(()),
-            Kind::Int32 if value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) => Ok(()),
+            Kind::Int32 | Kind::IntOrString
+                if value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) =>
+            {
+                Ok(())
+            }
             Kind::Int64 if value.is_i64() => Ok(()),
             Kind::Double if value.is_number() => Ok(()),
             Kind::IntOrString if value.is_string() => Ok(()),
-            Kind::IntOrString => self.value(&Kind::Int32, value),
             Kind::Bytes if value.is_string() => base64(value),
             Kind::Quantity => canonical_quantity(value),
             Kind::Time | Kind::MicroTime if value.is_string() => {
@@ -168,17 +207,21 @@ impl<'a> Walk<'a> {
             }
             Kind::Raw | Kind::Json | Kind::FieldsV1 => Ok(()),
             Kind::SchemaOrBool if value.is_boolean() => Ok(()),
-            Kind::SchemaOrArray if value.is_array() => {
-                self.list(&Kind::Ref("apiextensions.v1.JSONSchemaProps"), value)
-            }
             Kind::SchemaOrStrings if value.is_array() => self.list(&Kind::String, value),
             Kind::SchemaOrArray | Kind::SchemaOrBool | Kind::SchemaOrStrings => {
-                self.value(&Kind::Ref("apiextensions.v1.JSONSchemaProps"), value)
+                let (schema, from) = (Kind::Ref("apiextensions.v1.JSONSchemaProps"), self.unknown.len());
+                match *kind == Kind::SchemaOrArray && value.is_array() {
+                    true => self.list(&schema, value)?,
+                    false => self.value(&schema, value)?,
+                }
+                // These types decode themselves, and are never strict.
+                self.unknown.truncate(from);
+                Ok(())
             }
             Kind::Ref(name) => self.reference(name, value, None),
             Kind::Array(item) => self.list(item, value),
             Kind::Map(item) => self.map(item, value),
-            _ => Err(mismatch(value, kind)),
+            _ => Err(self.mismatch(value, kind)),
         }
     }
 
@@ -190,26 +233,38 @@ impl<'a> Walk<'a> {
 
     fn list(&mut self, kind: &Kind, value: &mut Value) -> Result<(), TypeError> {
         let Value::Array(items) = value else {
-            return Err(mismatch(value, &Kind::Array(Box::new(kind.clone()))));
+            return Err(self.mismatch(value, &Kind::Array(Box::new(kind.clone()))));
         };
         for (index, value) in items.iter_mut().enumerate() {
-            let from = self.unknown.len();
+            let (from, empty_from) = (self.unknown.len(), self.empty.count());
             self.element(kind, value)?;
             prefix(&mut self.unknown, from, |inner| item(index, inner));
+            self.empty.prefix(empty_from, || format!("[{index}]"));
         }
         Ok(())
     }
 
     fn map(&mut self, kind: &Kind, value: &mut Value) -> Result<(), TypeError> {
         let Value::Object(members) = value else {
-            return Err(mismatch(value, &Kind::Map(Box::new(kind.clone()))));
+            return Err(self.mismatch(value, &Kind::Map(Box::new(kind.clone()))));
         };
         for (name, value) in members.iter_mut() {
-            let from = self.unknown.len();
+            let (from, empty_from) = (self.unknown.len(), self.empty.count());
             self.element(kind, value)?;
-            prefix(&mut self.unknown, from, |inner| member(name, inner));
+            // The paths of the other decoder lack the keys of maps.
+            if self.decoder == Decoder::Text {
+                prefix(&mut self.unknown, from, |inner| member(name, inner));
+            }
+            self.empty.prefix(empty_from, || format!("[{name}]"));
         }
         Ok(())
+    }
+
+    fn mismatch(&self, value: &Value, wanted: &Kind) -> TypeError {
+        match self.decoder {
+            Decoder::Text => text_mismatch(value, wanted),
+            Decoder::Tree => tree_mismatch(value, wanted),
+        }
     }
 
     /// In a list or map a null is the zero value.
@@ -305,48 +360,6 @@ impl TypeError {
     }
 }
 
-/// What Go calls a JSON value.
-pub(super) fn name_of(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    }
-}
-
-fn mismatch(value: &Value, wanted: &Kind) -> TypeError {
-    let numeric = matches!(wanted, Kind::Int32 | Kind::Int64 | Kind::Double | Kind::IntOrString);
-    let found = match value {
-        Value::Number(number) if numeric => format!("number {number}"),
-        value => name_of(value).to_owned(),
-    };
-    TypeError::Mismatch { found, owner: "", path: String::new(), wanted: go_type(wanted) }
-}
-
-fn go_type(kind: &Kind) -> String {
-    match kind {
-        Kind::String | Kind::Quantity | Kind::Time | Kind::MicroTime => "string".to_owned(),
-        Kind::Bool => "bool".to_owned(),
-        Kind::Int32 | Kind::IntOrString => "int32".to_owned(),
-        Kind::Int64 => "int64".to_owned(),
-        Kind::Double => "float64".to_owned(),
-        Kind::Bytes => "[]uint8".to_owned(),
-        Kind::Raw => "runtime.RawExtension".to_owned(),
-        Kind::Json => "v1.JSON".to_owned(),
-        Kind::FieldsV1 => "v1.FieldsV1".to_owned(),
-        Kind::SchemaOrArray => "v1.JSONSchemaPropsOrArray".to_owned(),
-        Kind::SchemaOrBool => "v1.JSONSchemaPropsOrBool".to_owned(),
-        Kind::SchemaOrStrings => "v1.JSONSchemaPropsOrStringArray".to_owned(),
-        // `core.v1.Pod` is v1.Pod in Go
-        Kind::Ref(name) => name.split_once('.').map_or(*name, |(_, rest)| rest).to_owned(),
-        Kind::Array(item) => format!("[]{}", go_type(item)),
-        Kind::Map(item) => format!("map[string]{}", go_type(item)),
-    }
-}
-
 fn base64(value: &mut Value) -> Result<(), TypeError> {
     let text = value.as_str().unwrap_or_default();
     match STANDARD.decode(text) {
@@ -383,6 +396,13 @@ fn canonical_quantity(value: &mut Value) -> Result<(), TypeError> {
 }
 
 fn canonical_time(kind: &Kind, value: &mut Value, needs_six_digits: bool) -> Result<(), TypeError> {
+    const SECONDS_END: usize = "2006-01-02T15:04:05".len();
+    // Go also reads a comma before the fraction.
+    if let Value::String(text) = value
+        && text.as_bytes().get(SECONDS_END) == Some(&b',')
+    {
+        text.replace_range(SECONDS_END..=SECONDS_END, ".");
+    }
     let text = value.as_str().unwrap_or_default();
     let canonical = match kind {
         Kind::MicroTime => time::parse_us(text).map(time::format_us),
@@ -400,7 +420,7 @@ fn canonical_time(kind: &Kind, value: &mut Value, needs_six_digits: bool) -> Res
     };
     let canonical = canonical.ok_or_else(|| refuse(text, "2006"))?;
     if needs_six_digits && matches!(kind, Kind::MicroTime) {
-        let fraction = text.get("2006-01-02T15:04:05".len()..).unwrap_or_default();
+        let fraction = text.get(SECONDS_END..).unwrap_or_default();
         match fraction.bytes().skip(1).take_while(u8::is_ascii_digit).count() {
             ..6 => return Err(refuse(fraction, ".000000")),
             6 => {}

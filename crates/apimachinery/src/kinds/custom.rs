@@ -368,7 +368,8 @@ fn rank(version: &str) -> Option<(u8, u64, u64)> {
     let rest = version.strip_prefix('v')?;
     let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
     let (major, rest) = rest.split_at(end);
-    let number = |text: &str| (!text.starts_with('0')).then(|| text.parse().ok()).flatten();
+    let number =
+        |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
     let (stability, minor) = match rest {
         "" => (2, 0),
         _ => match (rest.strip_prefix("beta"), rest.strip_prefix("alpha")) {
@@ -476,13 +477,14 @@ mod tests {
             "v10beta3",
             "foo10",
             "v11alpha2",
-            "v01",
+            "v03",
         ];
         versions.sort_by(|a, b| compare_versions(a, b));
         assert_eq!(
             versions,
             [
                 "v10",
+                "v03",
                 "v2",
                 "v1",
                 "v11beta2",
@@ -491,8 +493,7 @@ mod tests {
                 "v12alpha1",
                 "v11alpha2",
                 "foo1",
-                "foo10",
-                "v01"
+                "foo10"
             ]
         );
     }

@@ -44,6 +44,14 @@ pub fn complete(definition: &mut Value) {
     if !spec.contains_key("conversion") {
         spec.insert("conversion".to_owned(), serde_json::json!({ "strategy": "None" }));
     }
+    // Upstream's internal type has only the two fields of the webhook.
+    if let Some(Value::Object(conversion)) = spec.get_mut("conversion")
+        && conversion.get("webhook").and_then(Value::as_object).is_some_and(|webhook| {
+            webhook.iter().all(|(name, value)| name != "clientConfig" && crate::json::is_zero(value))
+        })
+    {
+        conversion.shift_remove("webhook");
+    }
     let service = spec.get_mut("conversion").and_then(|conversion| conversion.get_mut("webhook"));
     let service = service.and_then(|webhook| webhook.get_mut("clientConfig")?.get_mut("service"));
     if let Some(Value::Object(service)) = service {

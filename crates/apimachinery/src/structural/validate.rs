@@ -13,7 +13,7 @@ pub use numbers::go_float;
 
 use super::correlation::Correlated;
 use super::{Additional, Checks, Schema, Type, formats};
-use crate::status::{FieldError, FieldErrorKind, Path, quote};
+use crate::status::{FieldError, FieldErrorKind, Path, go_json, quote};
 use crate::{Object, Value};
 
 /// More errors of one object are not told.
@@ -192,6 +192,8 @@ impl Validator<'_> {
             if let Some(checks) = schema.checks() {
                 self.combinations(checks, name, value, old, &mut outcome);
                 self.scalar(schema, checks, name, value, &mut outcome);
+            } else if value.is_f64() && schema.type_ == Some(Type::Integer) {
+                self.scalar(schema, &Checks::default(), name, value, &mut outcome);
             }
             outcome.matched += 3;
             self.items(schema, name, value, old, &mut outcome);
@@ -280,7 +282,7 @@ impl Validator<'_> {
         }
         let texts = allowed.iter().map(|allowed| match allowed {
             Value::String(text) => quote(text),
-            other => quote(&other.to_string()),
+            other => quote(&go_json(other)),
         });
         let why = format!("supported values: {}", texts.collect::<Vec<_>>().join(", "));
         if !self.go(why.len() as u64) {

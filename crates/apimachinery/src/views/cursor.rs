@@ -220,6 +220,15 @@ impl<'a, V: FieldView<'a>> At<'a, V> {
             self.0.invalid_as(self.view().shown(), "field is immutable");
         }
     }
+
+    /// The same for a field whose rule upstream generates from 1.`minor` on. That error does not show the value.
+    pub(crate) fn require_unchanged_generated_since(self, minor: u32, old: V) {
+        if !self.is_since(minor) {
+            self.require_unchanged(old);
+        } else if self.differs_from(old) {
+            self.0.invalid_as(Value::Null, "field is immutable");
+        }
+    }
 }
 
 impl<'a, T> ListAt<'a, T> {

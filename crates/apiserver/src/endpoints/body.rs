@@ -6,6 +6,7 @@ mod order;
 
 use std::sync::Arc;
 
+use apimachinery::json::{Decoder, RemovedFields};
 use apimachinery::kinds::{Resource, find_kind};
 use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
@@ -76,20 +77,19 @@ impl Expected {
         }
     }
 
-    /// Removes unknown fields and sets defaults. Returns the errors of strict decoding.
-    fn prune(&self, value: &mut Value) -> Result<Vec<String>, ReadError> {
+    /// Removes unknown and empty fields. Returns the errors of strict decoding, and the empty fields. `known` is null,
+    /// or the object of which this is a patched copy.
+    fn prune(
+        &self,
+        value: &mut Value,
+        known: &Value,
+        decoder: Decoder,
+    ) -> Result<(Vec<String>, RemovedFields), ReadError> {
         match &self.form {
-            Form::Resource(resource) if resource.custom.is_some() => resource.read(value),
-            _ => Ok(json::prune_sent(self.schema(), self.type_name(), value, &Value::Null)?),
-        }
-    }
-
-    /// Like `prune`, for a patched copy of `known`.
-    fn prune_changed(&self, value: &mut Value, known: &Value) -> Result<Vec<String>, ReadError> {
-        match &self.form {
-            Form::Resource(resource) if resource.custom.is_some() => resource.read_changed(value, known),
-            Form::Resource(_) => Ok(json::prune_sent(self.schema(), self.type_name(), value, known)?),
-            Form::Type(..) => self.prune(value),
+            Form::Resource(resource) if resource.custom.is_some() => {
+                Ok((resource.read_changed(value, known)?, RemovedFields::default()))
+            }
+            _ => Ok(json::read_sent(self.schema(), self.type_name(), value, known, decoder)?),
         }
     }
 
@@ -108,14 +108,15 @@ impl Expected {
     }
 }
 
-/// Reads a body of the expected kind. The warnings go to the header `Warning`.
+/// Reads a body of the expected kind, and says which of its lists and maps were empty. The warnings go to the header
+/// `Warning`.
 pub(crate) fn read(
     expected: &Expected,
     content_type: &str,
     body: &Bytes,
     validation: FieldValidation,
     notes: &audit::Context,
-) -> Result<Value, Status> {
+) -> Result<(Value, RemovedFields), Status> {
     expected.check_media_type(content_type)?;
     let (mut value, mut found) =
         negotiate::decode(content_type, body).map_err(|status| match status.code {
@@ -131,7 +132,8 @@ pub(crate) fn read(
         let (kind, version) = (&expected.kind, expected.version());
         Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
     };
-    let unknown = expected.prune(&mut value).map_err(|error| refuse(&error))?;
+    let (unknown, empty) =
+        expected.prune(&mut value, &Value::Null, Decoder::Text).map_err(|error| refuse(&error))?;
     let has_duplicates = !found.is_empty();
     if has_duplicates && content_type == negotiate::YAML && matches!(validation, FieldValidation::Strict) {
         found = vec![yaml_errors(&found)];
@@ -152,9 +154,9 @@ pub(crate) fn read(
         }
         FieldValidation::Warn => {
             found.into_iter().for_each(|warning| notes.warn(warning));
-            Ok(value)
+            Ok((value, empty))
         }
-        FieldValidation::Strict | FieldValidation::Ignore => Ok(value),
+        FieldValidation::Strict | FieldValidation::Ignore => Ok((value, empty)),
     }
 }
 
@@ -163,23 +165,39 @@ pub(crate) fn yaml_errors(duplicates: &[String]) -> String {
     format!("yaml: unmarshal errors:\n  {}", duplicates.join("\n  "))
 }
 
-/// Checks the fields of a patched copy of `known`. `again` creates the same object for an error text.
+/// What the check of a patched object needs to know of its patch.
+pub(crate) struct Patched<'a> {
+    pub(crate) decoder: Decoder,
+    /// Errors of strict decoding in the patch itself
+    pub(crate) found: Vec<String>,
+    /// What an error quotes
+    pub(crate) shown: &'a dyn Fn() -> String,
+}
+
+/// Checks the fields of a patched copy of `known`, and returns its empty lists and maps.
 pub(crate) fn check_patched(
     expected: &Expected,
     value: &mut Value,
     known: &Value,
-    mut found: Vec<String>,
+    Patched { decoder, mut found, shown }: Patched<'_>,
     validation: FieldValidation,
     notes: &audit::Context,
-    again: impl Fn() -> Result<Value, Status>,
-) -> Result<(), Status> {
+) -> Result<RemovedFields, Status> {
     let refuse = |why: String| {
-        let patched = again().unwrap_or_default().to_string();
-        let error = FieldError::invalid(&Path::new("patch"), patched, why);
+        let error = FieldError::invalid(&Path::new("patch"), shown(), why);
         Status::invalid(GroupKind::new("", ""), "", &[error])
     };
     managed_fields::keep_reset(value);
-    found.extend(expected.prune_changed(value, known).map_err(|error| refuse(error.to_string()))?);
+    let (unknown, empty) =
+        expected.prune(value, known, decoder).map_err(|error| refuse(error.to_string()))?;
+    found.extend(unknown);
+    // Upstream then decodes into its internal type, in which it finds no metadata.
+    if decoder == Decoder::Text
+        && !expected.type_name().is_empty()
+        && meta::of(value).api_version().is_empty()
+    {
+        return Err(nameless(meta::of(known).name()));
+    }
     let sent = meta::of(value);
     let or_expected = |sent: &str, expected: &str| if sent.is_empty() { expected } else { sent }.to_owned();
     let (api_version, kind) =
@@ -194,9 +212,9 @@ pub(crate) fn check_patched(
         }
         FieldValidation::Warn => {
             found.into_iter().for_each(|warning| notes.warn(warning));
-            Ok(())
+            Ok(empty)
         }
-        FieldValidation::Strict | FieldValidation::Ignore => Ok(()),
+        FieldValidation::Strict | FieldValidation::Ignore => Ok(empty),
     }
 }
 
@@ -285,9 +303,7 @@ pub(crate) fn place(value: &mut Value, namespace: &str) -> Result<(), Status> {
 pub(crate) fn check_name(value: &Value, name: &str) -> Result<(), Status> {
     let sent = meta::of(value).name();
     if sent.is_empty() {
-        return Err(Status::bad_request(format!(
-            "the name of the object ({name} based on URL) was undeterminable: name must be provided"
-        )));
+        return Err(nameless(name));
     }
     if sent != name {
         return Err(Status::bad_request(format!(
@@ -295,4 +311,10 @@ pub(crate) fn check_name(value: &Value, name: &str) -> Result<(), Status> {
         )));
     }
     Ok(())
+}
+
+fn nameless(name: &str) -> Status {
+    Status::bad_request(format!(
+        "the name of the object ({name} based on URL) was undeterminable: name must be provided"
+    ))
 }

@@ -73,7 +73,7 @@ pub(super) async fn evict(mut call: Call<'_>) -> Result<Response<Body>, Status> 
     let mut options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::named("policy/v1", "Eviction", "policy.v1.Eviction").or("policy/v1beta1");
-    let mut eviction =
+    let (mut eviction, _) =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     if meta::of(&eviction).name() != call.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
@@ -163,6 +163,7 @@ async fn mark_disrupted(
         manager: String::new(),
         options: write.options.clone(),
         conversions: Default::default(),
+        empty_fields: Default::default(),
         ..*write
     };
     let mut edit = |current: &Value| {

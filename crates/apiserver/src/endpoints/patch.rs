@@ -3,6 +3,7 @@
 //! If the patch contains no resource version, it is applied again after a concurrent write.
 //! Not here: how patches are merged (apimachinery).
 
+use apimachinery::json::Decoder;
 use apimachinery::schema::Schema;
 use apimachinery::status::Status;
 use apimachinery::{Value, json, managed_fields, meta, patch};
@@ -12,7 +13,7 @@ use http::{Response, StatusCode};
 use registry::{Part, Source, Updated};
 use storage::group_resource;
 
-use super::body::{self, Expected};
+use super::body::{self, Expected, Patched};
 use super::{Call, apply, render, subresource};
 
 const JSON_PATCH: &str = "application/json-patch+json";
@@ -54,7 +55,10 @@ impl Patch {
             _ => {
                 // Upstream ignores the type that such a patch names.
                 if let Value::Object(fields) = &mut value {
-                    fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind"));
+                    fields.retain(|name, value| {
+                        !matches!(name.as_str(), "apiVersion" | "kind")
+                            || !(value.is_string() || value.is_null())
+                    });
                 }
                 Patch::Strategic(value)
             }
@@ -124,6 +128,7 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
     let expected = Expected::of(&call.resource);
     let validation = options.field_validation;
     let name = call.name.clone();
+    let write = call.write(options);
     let mut edit = |current: &Value| {
         let (schema, type_name) = (expected.schema(), expected.type_name());
         let whole = || {
@@ -139,19 +144,24 @@ pub(super) async fn patch_part(mut call: Call<'_>, part: Part) -> Result<Respons
             fields = managed_fields::take(&mut value);
             patch.apply(schema, type_name, &mut value)?;
         }
-        let found = found.clone();
-        body::check_patched(&expected, &mut value, current, found, validation, call.request.notes(), whole)?;
+        let shown = || match &patch {
+            Patch::Strategic(changes) => patch::go_text(changes),
+            _ => whole().unwrap_or_default().to_string(),
+        };
+        let decoder = if matches!(patch, Patch::Strategic(_)) { Decoder::Tree } else { Decoder::Text };
+        let patched = Patched { decoder, found: found.clone(), shown: &shown };
+        *write.empty_fields.lock() =
+            body::check_patched(&expected, &mut value, current, patched, validation, call.request.notes())?;
         managed_fields::put_back(&mut value, fields);
         body::place(&mut value, meta::of(current).namespace())?;
         body::check_name(&value, &name)?;
         Ok(value)
     };
-    let write = call.write(options);
     let updated = call.server.registry().update(&write, &call.name, part, Source::Patch, &mut edit).await?;
     let Updated::Object(object) = updated else {
         return Err(Status::not_found(group_resource(&call.resource), &call.name));
     };
-    render::object(&output, StatusCode::OK, &call.resource, &object)
+    render::written(&output, StatusCode::OK, &write, &object)
 }
 
 pub(super) async fn patch_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
-use apimachinery::{Value, protobuf, table};
-use apirequest::negotiate::{Format, OutputFormat, RowObject, Shape, respond, text_bytes};
+use apimachinery::{Value, managed_fields, meta, protobuf, table};
+use apirequest::negotiate::{self, Format, OutputFormat, RowObject, Shape, respond, text_bytes};
 use apirequest::response::write_json;
 use apirequest::{Body, now_s};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, WARNING};
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
+use registry::Write;
 use serde_json::json;
 use storage::ListMeta;
 use storage::object::Object;
@@ -58,6 +59,24 @@ pub(crate) fn object(
         }
     };
     Ok(respond(output, code, bytes))
+}
+
+/// The result of a write. A dry run repeats the `selfLink` and the `resourceVersion` that no stored text has.
+pub(crate) fn written(
+    output: &OutputFormat,
+    code: StatusCode,
+    write: &Write<'_>,
+    result: &Object,
+) -> Result<Response<Body>, Status> {
+    if write.options.dry_run && output.shape == Shape::Object {
+        let sent = meta::of(result.value());
+        if sent.field("selfLink").is_some() || result.revision() == 0 && !sent.resource_version().is_empty() {
+            let mut value = typed(write.resource, result.value());
+            managed_fields::unfold(&mut value);
+            return negotiate::value(output, code, &value);
+        }
+    }
+    object(output, code, write.resource, result)
 }
 
 /// A list of stored objects.

@@ -109,6 +109,7 @@ fn admit<'a>(
             applies: false,
             is_of_collection: false,
             conversions: Default::default(),
+            empty_fields: Default::default(),
             deadline: request.deadline().unwrap_or_else(|| Instant::now() + ADMISSION_TIMEOUT),
             notes: Some(request.notes()),
         };

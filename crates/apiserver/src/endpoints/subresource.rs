@@ -88,7 +88,7 @@ pub(super) async fn bind(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::named("v1", "Binding", "core.v1.Binding");
-    let mut binding =
+    let (mut binding, _) =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut binding, &call.namespace)?;
     let sent = meta::of(&binding).name().to_owned();
@@ -131,7 +131,7 @@ async fn get_scale(call: Call<'_>) -> Result<Response<Body>, Status> {
 async fn update_scale(mut call: Call<'_>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
     let bytes = call.request.read_body().await?;
-    let mut sent = body::read(
+    let (mut sent, _) = body::read(
         &scale_type(),
         &call.content_type(),
         &bytes,

@@ -33,7 +33,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
     let bytes = call.request.read_body().await?;
     let release = call.server.config().feature_gates.releases().emulated;
     let expected = Expected::named("authentication.k8s.io/v1", "TokenRequest", TYPE_NAME).in_release(release);
-    let mut sent =
+    let (mut sent, _) =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut sent, &call.namespace)?;
     defaults::apply_type(TYPE_NAME, &mut sent);

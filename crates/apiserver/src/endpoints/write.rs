@@ -32,15 +32,15 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<Response<Body>, Status>
         && !call.request.notes().records_responses();
     let bytes = call.request.read_body().await?;
     let expected = Expected::of(&call.resource);
-    let mut value =
+    let (mut value, empty) =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut value, &call.namespace)?;
     call.request.notes().note_name(meta::of(&value).name());
-    let write = call.write(options);
+    let write = Write { empty_fields: empty.into(), ..call.write(options) };
     let object = call.server.registry().create(&write, value).await?;
     match write.options.minimal {
         true => Ok(negotiate::minimal(StatusCode::CREATED)),
-        false => render::object(&output, StatusCode::CREATED, &call.resource, &object),
+        false => render::written(&output, StatusCode::CREATED, &write, &object),
     }
 }
 
@@ -54,12 +54,12 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
     let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::of(&call.resource);
-    let mut value =
+    let (mut value, empty) =
         body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
     body::place(&mut value, &call.namespace)?;
     body::check_name(&value, &call.name)?;
     let registry = call.server.registry();
-    let write = call.write(options);
+    let write = Write { empty_fields: empty.into(), ..call.write(options) };
     let mut edit = |_: &Value| Ok(value.clone());
     let updated = registry.update(&write, &call.name, part, Source::Whole, &mut edit).await?;
     let (code, object) = match updated {
@@ -71,7 +71,7 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
             (StatusCode::CREATED, created)
         }
     };
-    render::object(&output, code, &call.resource, &object)
+    render::written(&output, code, &write, &object)
 }
 
 pub(super) async fn delete(mut call: Call<'_>) -> Result<Response<Body>, Status> {

@@ -182,7 +182,8 @@ async fn tables_metadata_yaml_and_protobuf_are_answered_as_asked() {
         refused.error(),
         (
             406,
-            "406: Not Acceptable\n\nAvailable representations: application/json, application/yaml, application/vnd.kubernetes.protobuf"
+            "406: Not Acceptable\n\nAvailable representations: application/json, application/yaml, application/vnd.kubernetes.protobuf, \
+             application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch"
                 .to_owned()
         )
     );

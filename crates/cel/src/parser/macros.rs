@@ -28,7 +28,10 @@ pub(crate) fn member_call(
     let is_cel = parser.dialect.bindings && matches!(&target.kind, Kind::Ident(name) if name == "cel");
     let mut expander = Expander { parser, at };
     match (name, args.len()) {
-        ("all" | "exists" | "exists_one" | "existsOne", 2 | 3) => expander.quantifier(name, target, args),
+        ("all" | "exists" | "exists_one", 2 | 3) | ("existsOne", 3) => {
+            expander.quantifier(name, target, args)
+        }
+        ("existsOne", 2) if expander.parser.dialect.own_spellings => expander.quantifier(name, target, args),
         ("map", 2 | 3) => expander.map(target, args),
         ("filter", 2) => expander.filter(target, args),
         ("transformList" | "transformMap" | "transformMapEntry", 3 | 4) => {

@@ -28,8 +28,10 @@ impl Write<'_> {
     /// kind with one version. Both objects are in the client's version.
     pub fn record(&self, old: &Value, new: &mut Value) {
         if !self.applies {
+            let defaults = self.empty_fields.lock().take_defaults(new);
             self.convert_there_and_back(new);
             apply::record_update(self.ownership(&self.resource.api_version()), old, new);
+            defaults.put_back(new);
         }
         self.forget_empty_lists(new);
     }
@@ -37,7 +39,9 @@ impl Write<'_> {
     /// Records in `new` which fields this write changes. Both objects are in the client's version.
     pub async fn record_update(&self, webhooks: &Webhooks, old: &Value, new: &mut Value) {
         if !self.applies {
+            let defaults = self.empty_fields.lock().take_defaults(new);
             self.record_across_versions(webhooks, old, new).await;
+            defaults.put_back(new);
         }
         self.forget_empty_lists(new);
     }

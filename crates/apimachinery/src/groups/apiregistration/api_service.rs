@@ -38,10 +38,12 @@ impl<'a> Strategy<'a> for APIServiceStrategy {
 
     fn validate(service: APIServiceAt<'_>, _old: Option<APIService<'_>>) {
         let (metadata, spec) = (service.metadata(), service.spec());
-        let (name, group, version) = (metadata.name(), spec.group(), spec.version());
+        let (group, version) = (spec.group(), spec.version());
         let required = format!("{}.{}", version.text(), group.text());
-        if !name.is_empty() && name.text() != required && names::path_segment(name.text()).is_empty() {
-            name.invalid(format!("must be `spec.version+\".\"+spec.group`: {required:?}"));
+        for name in [metadata.generate_name(), metadata.name()] {
+            if !name.is_empty() && name.text() != required && names::path_segment(name.text()).is_empty() {
+                name.invalid(format!("must be `spec.version+\".\"+spec.group`: {required:?}"));
+            }
         }
         if group.is_empty() && version.text() != "v1" {
             group.required("only v1 may have an empty group and it better be legacy kube");

@@ -29,6 +29,7 @@ impl<'a> Strategy<'a> for CronJobStrategy {
         update_warnings: UpdateWarnings::Always,
         pod_spec_path: Some(&["spec", "jobTemplate", "spec", "template", "spec"]),
         prefix_check: PrefixCheck::OnCreate,
+        status_has_plain_finalizers: true,
         ..Options::DEFAULT
     };
     const COLUMNS: &'static [Column<'static>] = &[

@@ -34,6 +34,7 @@ impl<'a> Strategy<'a> for JobStrategy {
 
     const OPTIONS: Options = Options {
         pod_spec_path: pod_template::POD_SPEC_PATH,
+        inherits_labels: true,
         orphans_by_default: true,
         orphaning_warning: Some(
             "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
@@ -60,7 +61,8 @@ impl<'a> Strategy<'a> for JobStrategy {
             return;
         }
         let (name, uid) = (sent.metadata().name().to_owned(), sent.metadata().uid().to_owned());
-        // Upstream's default makes one map of both, so the job gets the generated labels too.
+        // Upstream's default makes one map of both, so the job gets the generated labels too. If the client has sent
+        // these labels itself, the registry restores them.
         if sent.metadata().field("labels") == Some(pod_template::labels(sent.spec().template()).json()) {
             job.metadata().set("labels", None);
         }

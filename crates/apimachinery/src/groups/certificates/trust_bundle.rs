@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::x509::{self, Block, CERTIFICATE};
-use crate::checks::signer;
+use crate::checks::{metadata, signer};
 use crate::printer::{self, Column, NAME, Now, cells, column};
 use crate::strategy::{Options, Strategy};
 use crate::views::Cursor;
@@ -64,9 +64,9 @@ fn name_errors(signer: &str, name: &str, is_prefix: bool) -> Vec<String> {
             )];
         }
     };
-    match own.strip_suffix('-').filter(|rest| is_prefix && !rest.is_empty()) {
-        Some(rest) => names::dns1123_subdomain(&format!("{rest}a")),
-        None => names::dns1123_subdomain(own),
+    match is_prefix {
+        true => names::dns1123_subdomain(&metadata::as_name(own)),
+        false => names::dns1123_subdomain(own),
     }
 }
 

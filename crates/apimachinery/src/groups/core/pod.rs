@@ -21,9 +21,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::Value;
 use crate::amounts::Amounts;
-use crate::checks::ip;
+use crate::checks::{ip, metadata};
 use crate::defaulter::Defaulter;
 use crate::groups::core::shown;
 use crate::printer::{Column, Now};
@@ -35,6 +34,7 @@ use crate::strategy::{
 use crate::version::Release;
 use crate::views::corev1::{Pod, PodAt, PodMut, PodStatusMut, ScopedResourceSelectorRequirement};
 use crate::views::{Fill, View, ViewMut};
+use crate::{Value, names};
 
 /// Marks the pod that shows a static pod of a kubelet.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -164,6 +164,7 @@ impl Subresource<'_, EphemeralContainers> for PodStrategy {
 
     /// Ephemeral containers can be added, but not changed or removed.
     fn validate(pod: PodAt<'_>, old: Pod<'_>) {
+        metadata::prefix(pod.metadata(), names::dns1123_subdomain);
         let containers = pod.spec().ephemeral_containers();
         let by_name: BTreeMap<_, _> = containers.view().iter().map(|one| (one.name(), one)).collect();
         for known in old.spec().ephemeral_containers() {

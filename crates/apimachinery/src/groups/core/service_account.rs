@@ -16,14 +16,14 @@ impl<'a> Strategy<'a> for ServiceAccountStrategy {
     const OPTIONS: Options =
         Options { returns_deleted_object: true, update_warnings: UpdateWarnings::Always, ..Options::DEFAULT };
 
-    fn prepare_create(mut account: ServiceAccountMut<'_>, _context: &Context<'_>) {
-        account.secrets().items().for_each(keep_only_name);
+    fn prepare_create(account: ServiceAccountMut<'_>, _context: &Context<'_>) {
+        prepare(account);
     }
 
     fn validate(_new: ServiceAccountAt<'_>, _old: Option<ServiceAccount<'_>>) {}
 
-    fn prepare_update(mut account: ServiceAccountMut<'_>, _old: ServiceAccount<'_>, _context: &Context<'_>) {
-        account.secrets().items().for_each(keep_only_name);
+    fn prepare_update(account: ServiceAccountMut<'_>, _old: ServiceAccount<'_>, _context: &Context<'_>) {
+        prepare(account);
     }
 
     fn validate_update(_new: ServiceAccountAt<'_>, _old: ServiceAccount<'_>) {}
@@ -41,6 +41,14 @@ impl<'a> Strategy<'a> for ServiceAccountStrategy {
         if old.metadata().annotation(ENFORCE_MOUNTABLE).is_none() {
             Self::warnings(account);
         }
+    }
+}
+
+fn prepare(mut account: ServiceAccountMut<'_>) {
+    account.secrets().items().for_each(keep_only_name);
+    // An item without its key can have no owner, and upstream then forgets all owners.
+    if account.view().secrets().iter().any(|secret| secret.name().is_empty()) {
+        account.metadata().remove("managedFields");
     }
 }
 

@@ -93,7 +93,7 @@ impl<'a> Strategy<'a> for EndpointSliceStrategy {
     }
 
     fn validate_update(slice: EndpointSliceAt<'_>, old: EndpointSlice<'_>) {
-        slice.address_type().require_unchanged(old.address_type());
+        slice.address_type().require_unchanged_generated_since(37, old.address_type());
     }
 
     fn warnings(slice: EndpointSliceAt<'_>) {

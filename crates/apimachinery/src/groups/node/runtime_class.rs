@@ -43,7 +43,7 @@ impl<'a> Strategy<'a> for RuntimeClassStrategy {
     }
 
     fn validate_update(class: RuntimeClassAt<'_>, old: RuntimeClass<'_>) {
-        class.handler().require_unchanged(old.handler());
+        class.handler().require_unchanged_generated_since(37, old.handler());
     }
 
     fn warnings(class: RuntimeClassAt<'_>) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::parts::{CONFIGURATIONS_MAX, TAINT_EFFECTS, list, set};
 use super::{claim_status, parts};
 use crate::amounts::Amounts;
-use crate::checks::labels;
+use crate::checks::metadata;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, MetadataField, Options, Status, Strategy, Subresource};
@@ -56,7 +56,7 @@ impl<'a> Strategy<'a> for ResourceClaimStrategy {
     }
 
     fn validate_update(claim: ResourceClaimAt<'_>, old: ResourceClaim<'_>) {
-        claim.spec().require_unchanged(old.spec());
+        claim.spec().require_unchanged_generated_since(37, old.spec());
     }
 
     fn device_selectors(claim: ResourceClaimAt<'a>) -> Vec<ListAt<'a, DeviceSelector<'a>>> {
@@ -121,15 +121,7 @@ impl<'a> Strategy<'a> for ResourceClaimTemplateStrategy {
 
     fn validate(template: ResourceClaimTemplateAt<'_>, _old: Option<ResourceClaimTemplate<'_>>) {
         let outer = template.spec();
-        let metadata = outer.metadata();
-        labels::annotations(metadata.annotations());
-        labels::labels(metadata.labels());
-        for (name, field) in metadata.members() {
-            let is_set = !field.is_empty() || name == "deletionGracePeriodSeconds";
-            if is_set && !matches!(name, "annotations" | "labels") {
-                metadata.child(if name == "uid" { "uID" } else { name }).forbidden("cannot be set");
-            }
-        }
+        metadata::of_claim_template(outer.metadata());
         spec(outer.spec());
     }
 

@@ -90,6 +90,9 @@ pub(super) fn validate(claim: ResourceClaimAt<'_>, old: ResourceClaim<'_>) {
     match (allocated.is_set(), before.allocation().option()) {
         (false, _) => {}
         (true, None) => allocation(allocated, claim.spec().devices().requests().view()),
+        (true, Some(known)) if allocated.is_since(37) && allocated.differs_from(known) => {
+            allocated.invalid_as(crate::Value::Null, "field cannot be modified once set");
+        }
         (true, Some(known)) => allocated.require_unchanged(known),
     }
 }

@@ -1,5 +1,7 @@
 //! ResourceSlice: the devices that a driver publishes, and the nodes that can reach them.
 
+use std::collections::BTreeMap;
+
 use super::parts::{TAINT_EFFECTS, list, set};
 use super::{attribute, capacity, parts};
 use crate::defaulter::{Defaulter, defaulters};
@@ -9,10 +11,10 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, Options, PrefixCheck, Strategy, UpdateWarnings};
 use crate::views::corev1::NodeSelectorAt;
 use crate::views::resourcev1::{
-    Counter, DeviceAt, DeviceTaintAt, NodeAllocatableResourceMappingMut, ResourceSlice, ResourceSliceAt,
-    ResourceSliceMut, ResourceSliceSpecAt,
+    Counter, Device, DeviceAt, DeviceTaintAt, NodeAllocatableResourceMappingMut, ResourceSlice,
+    ResourceSliceAt, ResourceSliceMut, ResourceSliceSpecAt,
 };
-use crate::views::{At, Cursor, Fill, MapAt};
+use crate::views::{At, Cursor, Fill, MapAt, View};
 use crate::{Value, names, time};
 
 /// If any device has taints, consumes counters, or has a list as an attribute.
@@ -57,7 +59,7 @@ impl<'a> Strategy<'a> for ResourceSliceStrategy {
         date_taints(slice, context.now_s);
     }
 
-    fn validate(slice: ResourceSliceAt<'_>, _old: Option<ResourceSlice<'_>>) {
+    fn validate(slice: ResourceSliceAt<'_>, old: Option<ResourceSlice<'_>>) {
         let spec = slice.spec();
         volume::driver_name(&spec.driver());
         let pool = spec.pool();
@@ -79,11 +81,17 @@ impl<'a> Strategy<'a> for ResourceSliceStrategy {
             has_lists || !one.taints().is_empty() || !one.consumes_counters().is_empty()
         });
         let per_device = spec.per_device_node_selection().is_true();
+        let known: BTreeMap<_, _> = old
+            .iter()
+            .filter(|_| spec.is_since(37))
+            .flat_map(|old| old.spec().devices())
+            .map(|one| (one.name(), one))
+            .collect();
         set(
             devices,
             if is_complex { COMPLEX_DEVICES_MAX } else { DEVICES_MAX },
             |one| one.name().text(),
-            |one| device(one, per_device),
+            |one| device(one, known.get(one.name().text()).copied(), per_device),
         );
         set(
             counters,
@@ -211,7 +219,7 @@ fn is_switched_on(flag: At<'_, Option<bool>>) -> bool {
     flag.is_true()
 }
 
-fn device(device: DeviceAt<'_>, per_device: bool) {
+fn device(device: DeviceAt<'_>, old: Option<Device<'_>>, per_device: bool) {
     device.name().format_even_empty(names::dns1123_label);
     let (attributes, capacities) = (device.attributes(), device.capacity());
     let values = attributes.view().iter().map(|(_, value)| attribute::list_items(value).max(1)).sum();
@@ -227,7 +235,9 @@ fn device(device: DeviceAt<'_>, per_device: bool) {
         parts::qualified_name(&attributes, name);
         attribute::validate(value.reported_at(&attributes.key(&shortened(name))));
     }
-    for (name, value) in capacities.entries() {
+    // Capacities that have not changed keep their policies, also if the device stops being shared.
+    let is_new = old.is_none_or(|old| !capacities.view().is_same(old.capacity()));
+    for (name, value) in capacities.entries().filter(|_| is_new) {
         parts::qualified_name(&capacities, name);
         let key = shortened(name);
         let value = value.reported_at(&capacities.key(&key));

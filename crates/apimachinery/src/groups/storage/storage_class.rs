@@ -54,7 +54,7 @@ impl<'a> Strategy<'a> for StorageClassStrategy {
         class.parameters().require_unchanged(old.parameters());
         class.provisioner().require_unchanged(old.provisioner());
         class.reclaim_policy().require_unchanged(old.reclaim_policy());
-        class.volume_binding_mode().require_unchanged(old.volume_binding_mode());
+        class.volume_binding_mode().require_unchanged_generated_since(37, old.volume_binding_mode());
     }
 
     fn warnings(class: StorageClassAt<'_>) {

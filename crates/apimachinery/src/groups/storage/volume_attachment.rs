@@ -5,7 +5,7 @@ use crate::groups::core::{persistent_volume, volume};
 use crate::printer::{AGE, Column, NAME, Now, boolean, cells, column};
 use crate::strategy::{MetadataField, Options, Status, Strategy, Subresource};
 use crate::views::storagev1::{VolumeAttachment, VolumeAttachmentAt};
-use crate::{Value, names};
+use crate::{Value, checks, names};
 
 pub(crate) struct VolumeAttachmentStrategy;
 
@@ -41,7 +41,7 @@ impl<'a> Strategy<'a> for VolumeAttachmentStrategy {
     }
 
     fn validate_update(attachment: VolumeAttachmentAt<'_>, old: VolumeAttachment<'_>) {
-        attachment.spec().require_unchanged(old.spec());
+        attachment.spec().require_unchanged_generated_since(37, old.spec());
     }
 
     fn cells(attachment: VolumeAttachment<'_>, now: Now) -> Vec<Value> {
@@ -63,6 +63,7 @@ impl Subresource<'_, Status> for VolumeAttachmentStrategy {
 
     fn validate(attachment: VolumeAttachmentAt<'_>, _old: VolumeAttachment<'_>) {
         const MESSAGE_BYTES_MAX: usize = 1024;
+        checks::metadata::prefix(attachment.metadata(), names::dns1123_subdomain);
         let status = attachment.status();
         let metadata = status.attachment_metadata();
         if metadata.entries().map(|(name, value)| name.len() + value.len()).sum::<usize>()

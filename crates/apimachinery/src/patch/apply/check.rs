@@ -5,11 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use super::custom::Custom;
 use super::shape::{Scalar, Shape, View};
 use super::walk::{Parts, parts};
 use crate::Value;
 use crate::patch::go_text;
 use crate::schema::Kind;
+use crate::structural::Type;
 
 /// Finds undeclared fields, values of a wrong type, items without keys, and repeated items.
 pub(super) fn validate<'s>(
@@ -32,10 +34,14 @@ pub(super) fn validate<'s>(
             for (name, value) in fields.into_iter().flatten() {
                 let path = format!("{path}.{name}");
                 match (view.member(shape, name), view.kind_of(shape, name)) {
-                    (None, _) => errors.push(format!("{path}: field not declared in schema")),
+                    (None, _) => return errors.push(format!("{path}: field not declared in schema")),
                     (Some(Shape::Leaf), Some(kind)) => piece(view, kind, value, &path, errors),
                     (Some(Shape::Leaf), None) => {
-                        errors.extend(type_error(view.scalar_of(shape, name), value, &path));
+                        if let Shape::Custom(parent) = shape
+                            && let Some(member) = parent.child(name)
+                        {
+                            custom_piece(view, member, value, &path, errors);
+                        }
                     }
                     (Some(below), _) => validate(view, below, value, &path, errors),
                 }
@@ -52,7 +58,7 @@ pub(super) fn validate<'s>(
                         validate(view, view.item(shape), item, &format!("{path}{step}"), errors);
                         seen.insert(step);
                     }
-                    Err(error) => errors.push(format!("{path}: element {index}: {error}")),
+                    Err(error) => return errors.push(format!("{path}: element {index}: {error}")),
                 }
             }
         }
@@ -63,15 +69,9 @@ pub(super) fn validate<'s>(
 fn piece(view: View<'_>, kind: &Kind, value: &Value, path: &str, errors: &mut Vec<String>) {
     match (kind, value) {
         (_, Value::Null) => {}
-        (Kind::Ref(name), Value::Object(members)) => {
+        (Kind::Ref(name), Value::Object(_)) => {
             let Some(type_) = view.schema.type_(name) else { return };
-            for (name, value) in members {
-                let path = format!("{path}.{name}");
-                match type_.field(name) {
-                    Some(field) => piece(view, &field.kind, value, &path, errors),
-                    None => errors.push(format!("{path}: field not declared in schema")),
-                }
-            }
+            validate(view, Shape::Struct(type_), value, path, errors);
         }
         (Kind::Map(kind), Value::Object(members)) => {
             members
@@ -89,6 +89,32 @@ fn piece(view: View<'_>, kind: &Kind, value: &Value, path: &str, errors: &mut Ve
         (Kind::Array(_), _) => errors.push(format!("{path}: expected list, got &{{{}}}", go_text(value))),
         _ => errors.extend(type_error(Scalar::of(kind), value, path)),
     }
+}
+
+/// The same for a value of a custom resource.
+fn custom_piece<'s>(view: View<'s>, custom: Custom<'s>, value: &Value, path: &str, errors: &mut Vec<String>) {
+    let scalar = match (custom.type_(), value) {
+        (None, _) | (_, Value::Null) => return,
+        (Some(Type::Object), _) => return validate(view, Shape::Custom(custom), value, path, errors),
+        (Some(Type::Array), Value::Array(values)) => {
+            let Some(items) = custom.items() else { return };
+            for (index, item) in values.iter().enumerate() {
+                let path = format!("{path}[{index}]");
+                match items.shape() {
+                    Shape::Leaf => custom_piece(view, items, item, &path, errors),
+                    shape => validate(view, shape, item, &path, errors),
+                }
+            }
+            return;
+        }
+        (Some(Type::Array), _) => {
+            return errors.push(format!("{path}: expected list, got &{{{}}}", go_text(value)));
+        }
+        (Some(Type::String), _) => Scalar::Text,
+        (Some(Type::Integer | Type::Number), _) => Scalar::Number,
+        (Some(Type::Boolean), _) => Scalar::Flag,
+    };
+    errors.extend(type_error(Some(scalar), value, path));
 }
 
 fn type_error(expected: Option<Scalar>, value: &Value, path: &str) -> Option<String> {

@@ -3,12 +3,12 @@
 //! Preserved fields without a schema are owned by their form: maps by member, lists as a whole. Source: kube-openapi
 //! `pkg/schemaconv`.
 
-use super::shape::{Scalar, Shape};
+use super::shape::Shape;
 use crate::Value;
 use crate::schema::ListType;
 use crate::structural::{Additional, Schema, Type};
 
-/// An object, or the items of a list.
+/// A value of a custom resource.
 #[derive(Clone, Copy)]
 pub(super) struct Custom<'s> {
     schema: &'s Schema,
@@ -44,8 +44,8 @@ impl<'s> Custom<'s> {
     }
 
     pub(super) fn member(self, name: &str) -> Option<Shape<'s>> {
-        if let Some(member) = self.schema.member(name) {
-            return Some(self.below(member).shape());
+        if let Some(member) = self.child(name) {
+            return Some(member.shape());
         }
         let free = match &self.schema.additional {
             Some(Additional::Any(allowed)) => *allowed,
@@ -54,14 +54,17 @@ impl<'s> Custom<'s> {
         free.then_some(Shape::Free)
     }
 
-    pub(super) fn scalar(self, name: &str) -> Option<Scalar> {
-        let member = self.schema.member(name).filter(|member| !member.int_or_string)?;
-        match member.type_? {
-            Type::String => Some(Scalar::Text),
-            Type::Integer | Type::Number => Some(Scalar::Number),
-            Type::Boolean => Some(Scalar::Flag),
-            _ => None,
-        }
+    pub(super) fn child(self, name: &str) -> Option<Custom<'s>> {
+        self.schema.member(name).map(|member| self.below(member))
+    }
+
+    pub(super) fn items(self) -> Option<Custom<'s>> {
+        self.schema.items.as_ref().map(|items| self.below(items))
+    }
+
+    /// `None` if values of several types are allowed.
+    pub(super) fn type_(self) -> Option<Type> {
+        self.schema.type_.filter(|_| !self.schema.int_or_string)
     }
 
     /// The value of a key field in items that omit it.

@@ -84,14 +84,6 @@ impl<'s> View<'s> {
         }
     }
 
-    /// The type of a custom resource's member.
-    pub(super) fn scalar_of(self, shape: Shape<'s>, name: &str) -> Option<Scalar> {
-        match shape {
-            Shape::Custom(custom) => custom.scalar(name),
-            _ => None,
-        }
-    }
-
     fn metadata(self) -> Shape<'s> {
         self.schema.type_("meta.v1.ObjectMeta").map_or(Shape::Leaf, Shape::Struct)
     }
@@ -152,6 +144,9 @@ impl<'s> View<'s> {
             (_, Value::Array(_) | Value::Object(_)) => {
                 Err("invalid indexing of set: item is not a scalar".to_owned())
             }
+            (_, Value::Null) => {
+                Err("associative list without keys has an element that's an explicit null".to_owned())
+            }
             (_, scalar) => Ok(Step::Item(path::Scalar(scalar.clone()))),
         }
     }
@@ -186,10 +181,10 @@ fn keyed<K: AsRef<str>>(
     default: impl Fn(&str) -> Option<Value>,
 ) -> Result<Step, String> {
     let Value::Object(fields) = item else {
-        return Err("associative list with keys may not have non-map elements".to_owned());
+        let what = if item.is_null() { "a null element" } else { "non-map elements" };
+        return Err(format!("associative list with keys may not have {what}"));
     };
-    let value =
-        |key: &str| fields.get(key).filter(|value| !value.is_null()).cloned().or_else(|| default(key));
+    let value = |key: &str| fields.get(key).cloned().or_else(|| default(key));
     let keys = keys.iter().map(AsRef::as_ref);
     let mut found: Vec<(String, path::Scalar)> =
         keys.clone().filter_map(|key| Some((key.to_owned(), path::Scalar(value(key)?)))).collect();

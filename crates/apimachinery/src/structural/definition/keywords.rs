@@ -111,7 +111,8 @@ impl Walk<'_> {
             forbid("default", &format!("must not be set {reason}"));
         }
         for name in ["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"] {
-            if schema.contains_key(name) {
+            let may_be_empty = matches!(name, "patternProperties" | "definitions");
+            if schema.get(name).is_some_and(|value| !(may_be_empty && crate::json::is_zero(value))) {
                 forbid(name, &format!("{name} is not supported"));
             }
         }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::require_all;
-use crate::checks::labels;
+use crate::checks::metadata;
 use crate::groups::core::{persistent_volume_claim, volume};
 use crate::names;
 use crate::views::corev1::{
@@ -225,16 +225,6 @@ pub(super) fn ephemeral(volume: EphemeralVolumeSourceAt<'_>) {
     if !template.is_set() {
         return template.required("");
     }
-    let metadata = template.metadata();
-    labels::annotations(metadata.annotations());
-    labels::labels(metadata.labels());
-    for (name, field) in metadata.members().filter(|(_, field)| field.is_set()) {
-        match name {
-            "annotations" | "labels" => {}
-            // Upstream derives the path from the name in Go.
-            "uid" => metadata.child("uID").forbidden("cannot be set"),
-            _ => field.forbidden("cannot be set"),
-        }
-    }
+    metadata::of_claim_template(template.metadata());
     persistent_volume_claim::validate_spec(template.spec());
 }
