@@ -7,6 +7,7 @@
 mod behavior;
 mod metric_spec;
 mod metrics_client;
+mod reference;
 mod replica_calculator;
 
 use std::cmp::Ordering;
@@ -26,6 +27,7 @@ use serde_json::json;
 use behavior::ScalingHistories;
 use metric_spec::{InvalidMetric, MetricReader};
 use metrics_client::MetricsClient;
+use reference::{UnknownKind, resource_of};
 use replica_calculator::Workload;
 
 /// Source: upstream's default of `--horizontal-pod-autoscaler-sync-period`.
@@ -72,13 +74,8 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
     if cache.served.resources.is_empty() {
         return Plan { actions: Vec::new(), wake_ms: Some(SERVED_MS) };
     }
-    let target = scaler.spec().scale_target_ref();
-    // The version does not count: it may be one that is no longer served.
-    let is_target = |resource: &&ApiResource| {
-        resource.kind == target.kind() && resource.group == group(target.api_version())
-    };
     let evaluation = Evaluation {
-        target: cache.served.resources.iter().find(is_target).cloned(),
+        target: resource_of(&cache.served, scaler.spec().scale_target_ref()).cloned(),
         conditions: scaler.copy_conditions(),
         scaler: cache.share(scaler),
         key: key.clone(),
@@ -99,7 +96,7 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
 struct Evaluation {
     scaler: Arc<Value>,
     key: Key,
-    target: Option<ApiResource>,
+    target: Result<ApiResource, UnknownKind>,
     pods: Vec<Arc<Value>>,
     served: Arc<Served>,
     histories: ScalingHistories,
@@ -111,8 +108,8 @@ struct Evaluation {
 
 #[derive(Debug, thiserror::Error)]
 enum GetScaleError {
-    #[error("no matches for kind {kind:?} in group {group:?}")]
-    UnknownKind { kind: String, group: String },
+    #[error(transparent)]
+    UnknownKind(UnknownKind),
     #[error(transparent)]
     Request(Error),
 }
@@ -170,9 +167,9 @@ impl Evaluation {
         written.map(drop)
     }
 
-    fn api(&self, client: &Client) -> Option<Api> {
-        let target = self.target.as_ref()?;
-        Some(client.api(&target.group, &target.version, &target.plural).namespace(&self.key.namespace))
+    fn api(&self, client: &Client) -> Result<Api, UnknownKind> {
+        let target = self.target.as_ref().map_err(UnknownKind::clone)?;
+        Ok(client.api(&target.group, &target.version, &target.plural).namespace(&self.key.namespace))
     }
 
     /// Computes the size and sets it on the target.
@@ -183,18 +180,14 @@ impl Evaluation {
         status: &mut Value,
     ) -> Result<(), Error> {
         let mut status = HorizontalPodAutoscalerStatusMut::of(status);
-        let target = scaler.spec().scale_target_ref();
-        let name = target.name();
+        let name = scaler.spec().scale_target_ref().name();
         let found = match self.api(client) {
-            Some(api) => api
+            Ok(api) => api
                 .get_subresource(name, "scale")
                 .await
                 .map(|scale| (api, scale))
                 .map_err(GetScaleError::Request),
-            None => Err(GetScaleError::UnknownKind {
-                kind: target.kind().to_owned(),
-                group: group(target.api_version()).to_owned(),
-            }),
+            Err(unknown) => Err(GetScaleError::UnknownKind(unknown)),
         };
         let (api, scale) = match found {
             Ok(found) => found,
@@ -385,10 +378,6 @@ impl Evaluation {
             (_, None) => Ok(Recommendation { replicas: workload.spec_replicas, metric: String::new() }),
         }
     }
-}
-
-fn group(api_version: &str) -> &str {
-    api_version.split_once('/').map_or("", |(group, _)| group)
 }
 
 /// Updates a Scale. Its version also changes with the target's status, so it is read again after a conflict.

@@ -181,9 +181,12 @@ fn plan(backoffs: &Backoffs, context: &Context<'_>, key: &Key) -> Plan {
     let (pods, now) = (dependents.members, context.now);
     let active: Vec<Pod<'_>> = pods.iter().copied().filter(|pod| pod.is_active()).collect();
     let tally = Tally::of(job, &pods);
-    let completion = completion::of(job, &tally, &pods, now);
-    let mut state = JobState { job, tally, pods, active, refused_ready: 0, ends: completion.is_some(), now };
     let is_refused = context.failure.is_some_and(|failure| failure.verb == Verb::Delete && !failure.conflict);
+    // A job that needs no more successes ends when it is suspended, because that deletes its last pods.
+    let is_stopped = job.spec().suspend() == Some(true) && !job.is_terminating() && !is_refused;
+    let completion = completion::of(job, &tally, &pods, now)
+        .or_else(|| completion::of_successes(job, &tally).filter(|_| is_stopped));
+    let mut state = JobState { job, tally, pods, active, refused_ready: 0, ends: completion.is_some(), now };
     if is_refused {
         let unwanted = if completion.is_some() { state.active.clone() } else { state.superfluous() };
         state.refused_ready = unwanted.iter().filter(|pod| pod.is_ready()).count();

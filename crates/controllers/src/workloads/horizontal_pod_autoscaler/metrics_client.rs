@@ -16,6 +16,7 @@ use reconciler::prelude::*;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::reference::{UnknownKind, resource_of};
 use super::replica_calculator::{Sample, Samples};
 
 const RESOURCES: &str = "metrics.k8s.io";
@@ -37,8 +38,6 @@ pub(super) enum MetricsError {
     Fetch(&'static str, #[source] FetchError),
     #[error("no metrics returned from {0} metrics API")]
     Empty(&'static str),
-    #[error("no matches for kind {kind:?} in version {api_version:?}")]
-    UnknownKind { kind: String, api_version: String },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +46,8 @@ pub(super) enum FetchError {
     NoResourceApi,
     #[error("no custom metrics API (custom.metrics.k8s.io) registered")]
     NoCustomApi,
+    #[error("unable to map kind {} to resource: {source}", .source.qualified())]
+    UnknownKind { source: UnknownKind },
     #[error(transparent)]
     Request(#[from] kubeclient::Error),
     #[error(transparent)]
@@ -223,12 +224,8 @@ impl MetricsClient {
         let path = if kind == "Namespace" && !object.api_version().contains('/') {
             format!("{}/metrics/{metric_name}", self.namespace)
         } else {
-            let Some(resource) = self.served.find_kind(object.api_version(), kind) else {
-                return Err(MetricsError::UnknownKind {
-                    kind: kind.to_owned(),
-                    api_version: object.api_version().to_owned(),
-                });
-            };
+            let resource = resource_of(&self.served, object)
+                .map_err(|source| MetricsError::Fetch("custom", FetchError::UnknownKind { source }))?;
             let plural = format!("{}.{}", resource.plural, resource.group);
             format!("{}/{}/{name}/{metric_name}", self.namespace, plural.trim_end_matches('.'))
         };

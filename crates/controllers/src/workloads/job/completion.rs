@@ -54,9 +54,15 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) ->
     {
         return Some(completion);
     }
-    let reached =
-        tally.succeeded >= job.spec().completions().unwrap_or(1) && !pods.iter().any(|pod| pod.is_active());
-    if reached { success("CompletionsReached", "Reached expected number of succeeded pods") } else { None }
+    // Pods that the garbage collector takes away from the job have not ended.
+    let is_orphaning = job.is_terminating() && job.meta().has_finalizer("orphan");
+    of_successes(job, tally).filter(|_| !is_orphaning && !pods.iter().any(|pod| pod.is_active()))
+}
+
+/// The result once no pod is active.
+pub(super) fn of_successes(job: Job<'_>, tally: &Tally<'_>) -> Option<Completion> {
+    let is_reached = tally.succeeded >= job.spec().completions().unwrap_or(1);
+    success("CompletionsReached", "Reached expected number of succeeded pods").filter(|_| is_reached)
 }
 
 /// The time at which a running job fails.
