@@ -69,6 +69,12 @@ pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
             condition["message"] = condition["message"].as_str()?.split('"').next().into();
         }
     }
+    // Upstream does not watch whether the current revision of a StatefulSet has been collected.
+    if key.starts_with("StatefulSet/") && meta::of(&value).has_finalizer("foregroundDeletion") {
+        for field in ["currentRevision", "currentReplicas"] {
+            value["status"][field] = Value::Null;
+        }
+    }
     // A StatefulSet reports updates of a pod also when its cache of claims is behind.
     let is_update = key.contains(": Update Pod ");
     // A CronJob misses a Job that it has deleted itself if its cache is behind.
