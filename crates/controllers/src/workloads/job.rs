@@ -278,11 +278,11 @@ impl<'a> JobState<'a> {
             None => {}
         }
         let mut known = job.copy_conditions();
-        let mut events = Vec::new();
         match completion {
             Some(completion) => completion.write(&mut status, &mut known, all_ended && may_end, self.now),
             None if job.is_terminating() || self.ends => {}
-            None => events.extend(self.suspend(&mut status, &mut known)),
+            // As upstream, the event does not wait for the status.
+            None => plan.actions.extend(self.suspend(&mut status, &mut known)),
         }
         JobStatusMut::of(&mut status).conditions().set_json(known.into());
         if !job.status().start_time().is_set() {
@@ -293,7 +293,7 @@ impl<'a> JobState<'a> {
                 status = unstarted;
             }
         }
-        events.extend(self.report_end(JobStatus::of(&status)));
+        let events = self.report_end(JobStatus::of(&status));
         plan.set_status(job, status);
         plan.actions.extend(events.into_iter().chain(released.into_iter().map(release)));
     }

@@ -162,7 +162,13 @@ fn disturb_revision(scene: &mut Scene) {
     let Some(revision) = scene.any(REVISION, |_| true) else { return };
     let name = name_of(&revision);
     match scene.below(6) {
-        0 => scene.delete(REVISION, name, "Background"),
+        0 => {
+            scene.delete(REVISION, name, "Background");
+            // Upstream does not watch the deletion of a revision that it has released.
+            if meta::of(&revision).controller().is_none() {
+                then_poke(scene);
+            }
+        }
         1 => orphan(scene, REVISION, &revision),
         2 => relabel(scene, REVISION, &revision),
         3 => scene.patch(REVISION, name, json!({"metadata": {"labels": {HASH: null}}})),

@@ -81,10 +81,10 @@ fn create_workload(scene: &mut Scene) {
         "StatefulSet" => owner["spec"]["podManagementPolicy"] = json!("Parallel"),
         _ => {}
     }
-    // A ReplicaSet may belong to something that has no scale.
+    // A ReplicaSet may belong to something that has no scale. Upstream relates sets by its uid in all namespaces.
     if kind == "ReplicaSet" && scene.chance(50) {
         let owners = [
-            json!({"apiVersion": "example.com/v1", "kind": "Rollout", "name": NAME, "uid": "u", "controller": true}),
+            json!({"apiVersion": "example.com/v1", "kind": "Rollout", "name": NAME, "uid": scene.namespace, "controller": true}),
         ];
         owner["metadata"] = json!({"ownerReferences": owners});
     }

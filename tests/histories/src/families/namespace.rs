@@ -41,6 +41,8 @@ fn generate(scene: &mut Scene) {
                 "v1.example.org",
                 json!({"spec": spec}),
             )]);
+            // A namespace that still waits for its content is looked at again at no fixed time.
+            scene.undetermined("Namespace");
             return scene.create("Namespace", &late, json!({}));
         }
         6 => return scene.delete("Namespace", &late, "Background"),
