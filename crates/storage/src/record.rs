@@ -47,6 +47,8 @@ pub struct Record {
     revision: i64,
     layout: Layout,
     tree: Mutex<Option<Arc<Value>>>,
+    /// See selection.rs.
+    pub(crate) node_hash: OnceLock<u32>,
     /// Most records never need other forms.
     others: OnceLock<Box<OtherForms>>,
 }
@@ -105,7 +107,7 @@ impl Record {
 
     fn of(text: Vec<u8>, layout: Layout, revision: i64) -> Record {
         let (tree, others) = (Mutex::default(), OnceLock::new());
-        Record { text: Bytes::from(text), revision, layout, tree, others }
+        Record { text: Bytes::from(text), revision, layout, tree, node_hash: OnceLock::new(), others }
     }
 
     /// The same object with a later revision, for DELETED events.

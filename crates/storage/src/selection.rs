@@ -4,6 +4,7 @@
 //! that no tree is created for objects that do not match.
 //! Not here: the syntax of selectors (apimachinery).
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use apimachinery::json;
@@ -14,10 +15,14 @@ use apimachinery::status::Status;
 use crate::conversion::view_record;
 use crate::record::Record;
 
+const NODE: &str = "spec.nodeName";
+
 pub struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
     selects_all: bool,
+    /// Every kubelet lists the pods of its node. Records remember the hash of theirs, so others' texts are not read.
+    node_hash: Option<u32>,
 }
 
 impl Selection {
@@ -43,7 +48,8 @@ impl Selection {
             }
         }
         let selects_all = labels.is_empty() && fields.requirements().is_empty();
-        Ok(Selection { labels, fields, selects_all })
+        let node_hash = fields.exact(NODE).map(hash);
+        Ok(Selection { labels, fields, selects_all, node_hash })
     }
 
     /// Whether there is no selector.
@@ -58,7 +64,7 @@ impl Selection {
 
     /// The only node whose pods can match, if the selector contains one.
     pub fn node(&self) -> Option<&str> {
-        self.fields.exact("spec.nodeName").filter(|node| !node.is_empty())
+        self.fields.exact(NODE).filter(|node| !node.is_empty())
     }
 
     /// Custom objects are evaluated in the version of `resource`, which defines the selectable fields, others in the
@@ -72,9 +78,15 @@ impl Selection {
     }
 
     fn matches(&self, record: &Record) -> bool {
-        (self.labels.is_empty() || self.labels.matches(|key| label(record.labels(), key)))
+        let node_hash = || *record.node_hash.get_or_init(|| hash(&field_text(record, NODE)));
+        self.node_hash.is_none_or(|wanted| wanted == node_hash())
+            && (self.labels.is_empty() || self.labels.matches(|key| label(record.labels(), key)))
             && self.fields.matches(|field| field_text(record, stored_field(field)))
     }
+}
+
+fn hash(node: &str) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(node) as u32
 }
 
 /// Keys and values of labels contain no characters that JSON escapes.
