@@ -113,15 +113,19 @@ impl Graph {
         if begins_to_wait {
             self.suspects.extend(self.dependents.get(&uid).into_iter().flatten().cloned());
         }
-        let leaves = |owner: &Owner| {
-            let known = self.items.get(&owner.uid).filter(|known| known.is_named_by(owner, &item));
-            known.is_none_or(Item::waits_for_dependents)
-        };
-        let is_suspect = item.owners.iter().any(leaves) || item.deleting && (item.foreground || item.orphans);
+        let is_suspect = self.is_suspect(&item);
         self.items.insert(uid.clone(), item);
         if is_suspect {
             self.suspects.insert(uid);
         }
+    }
+
+    fn is_suspect(&self, item: &Item) -> bool {
+        let leaves = |owner: &Owner| {
+            let known = self.items.get(&owner.uid).filter(|known| known.is_named_by(owner, item));
+            known.is_none_or(Item::waits_for_dependents)
+        };
+        item.owners.iter().any(leaves) || item.deleting && (item.foreground || item.orphans)
     }
 
     fn waits(&self, uid: &Uid) -> bool {
@@ -167,10 +171,16 @@ impl Graph {
         self.items.get(uid)
     }
 
-    /// At most `count` objects to check, without those that were deleted meanwhile.
+    /// At most `count` objects to check, without those that were deleted meanwhile, or whose owners have appeared. At a
+    /// start, most pods arrive before their owners.
     pub(super) fn take_suspects(&mut self, count: usize) -> Vec<Item> {
-        let taken: Vec<Uid> = std::iter::from_fn(|| self.suspects.pop_first()).take(count).collect();
-        taken.iter().filter_map(|uid| self.items.get(uid).cloned()).collect()
+        let mut taken = Vec::new();
+        while taken.len() < count
+            && let Some(uid) = self.suspects.pop_first()
+        {
+            taken.extend(self.items.get(&uid).filter(|item| self.is_suspect(item)).cloned());
+        }
+        taken
     }
 
     pub(super) fn dependents(&self, uid: &Uid) -> Vec<Item> {
@@ -291,6 +301,13 @@ mod tests {
             }
             assert_eq!(suspects(&mut graph), expected, "{before}; {change}");
         }
+    }
+
+    #[test]
+    fn a_dependent_that_arrives_before_its_owner_is_not_checked() {
+        let mut graph = Graph::default();
+        ["a<owner", "b<absent", "owner"].into_iter().for_each(|line| graph.update(item(line)));
+        assert_eq!(&*graph.take_suspects(1)[0].uid, "b");
     }
 
     #[test]
