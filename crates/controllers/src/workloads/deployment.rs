@@ -126,8 +126,14 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         return dependents.actions.into();
     }
     let rollout = Rollout::new(deployment, dependents.members);
-    let bookkeeping = status::note_pause(context.now, &rollout)
-        .or_else(|| history::sync_annotations(&rollout, rollout.current?))
+    if let Some(noted) = status::note_pause(context.now, &rollout) {
+        // As upstream, a rolling update that begins with the end of a pause shows that until it makes progress.
+        let begins = !rollout.is_paused() && rollout.current.is_none() && !is_recreated(deployment);
+        let waits = rollback::wanted_revision(deployment).is_some() || rollout::was_scaled(&rollout);
+        let creation = (begins && !waits).then(|| create(context, &rollout, false));
+        return std::iter::once(noted).chain(creation.into_iter().flatten()).collect::<Vec<_>>().into();
+    }
+    let bookkeeping = (rollout.current.and_then(|current| history::sync_annotations(&rollout, current)))
         .or_else(|| status::note_current_set(context.now, &rollout));
     if let Some(action) = bookkeeping {
         return action.into();
@@ -152,10 +158,10 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
             growth if !growth.is_empty() => growth,
             _ => return shrink_old_sets(context, &rollout, current),
         },
-        (None, _) => create(context, &rollout),
+        (None, _) => create(context, &rollout, true),
     };
-    // The status follows a scaling or a stop at once, because the step after it may be a creation that is refused.
-    let shows_status = scaled || waits && rollback.is_none();
+    // The status follows each scaling at once: the next step may be refused, or may end the rollout unnoticed.
+    let shows_status = scaled || rollback.is_none() && (waits || rollout.current.is_some());
     if !plan.actions.is_empty() && !shows_status {
         return plan;
     }
@@ -170,15 +176,13 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     plan
 }
 
-/// The second half of a step of a rolling update. The status is also written while it is refused.
+/// The second half of a step of a rolling update. The status comes first, because the step may be refused.
 fn shrink_old_sets(context: &Context<'_>, rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Plan {
     let (mut plan, shrinking) = (Plan::default(), rollout::shrink(rollout, current));
     if shrinking.is_empty() && status::is_complete(rollout, rollout.deployment.status()) {
         plan.actions = history::clean_up(rollout);
     }
-    if shrinking.is_empty() || context.failure.is_some_and(|failure| !failure.conflict) {
-        status::sync(&mut plan, context.now, rollout, true);
-    }
+    status::sync(&mut plan, context.now, rollout, true);
     plan.push_regardless(shrinking);
     plan
 }
@@ -191,7 +195,7 @@ fn has_pods(cache: &Cache, set: ReplicaSet<'_>) -> bool {
 }
 
 /// The replica set of the deployment's template.
-fn create(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
+fn create(context: &Context<'_>, rollout: &Rollout<'_>, shows_creation: bool) -> Vec<Action> {
     let deployment = rollout.deployment;
     let template = deployment.spec().template().json();
     let collisions = deployment.status().collision_count().unwrap_or(0);
@@ -232,7 +236,7 @@ fn create(context: &Context<'_>, rollout: &Rollout<'_>) -> Vec<Action> {
         let text = format!("Scaled up replica set {name} from 0 to {size}");
         actions.push(Action::event(deployment, "ScalingReplicaSet", text));
     }
-    actions.push(status::created(context.now, rollout, ReplicaSet::of(&set)));
+    actions.extend(shows_creation.then(|| status::created(context.now, rollout, ReplicaSet::of(&set))));
     actions
 }
 

@@ -9,7 +9,7 @@ use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
 
-use super::{Rollout, UNLIMITED, history, is_recreated, size};
+use super::{Rollout, UNLIMITED, history, size};
 
 const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "NewReplicaSetAvailable";
@@ -242,9 +242,7 @@ pub(super) fn refused(now: Now, rollout: &Rollout<'_>, message: &str) -> Option<
 /// The deployment's status right after its new replica set was created.
 pub(super) fn created(now: Now, rollout: &Rollout<'_>, set: ReplicaSet<'_>) -> Action {
     let mut conditions = Conditions::of(rollout.deployment, now);
-    // As upstream, a rolling update that begins with the end of a pause shows that until it makes progress.
-    let is_resumed = conditions.progress_reason() == RESUMED && !is_recreated(rollout.deployment);
-    if deadline_s(rollout.deployment).is_some() && !is_resumed {
+    if deadline_s(rollout.deployment).is_some() {
         let message = format!("Created new replica set \"{}\"", set.meta().name());
         conditions.set(PROGRESSING, "True", "NewReplicaSetCreated", &message, false);
     }
