@@ -17,7 +17,7 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::map::Entry;
 
 pub use empty::RemovedFields;
-pub use typed::{Decoder, TypeError, prune, prune_changed, prune_sent, read_sent};
+pub use typed::{Decoder, TypeError, prune, prune_changed, read_sent};
 pub(crate) use typed::{absent, is_omitted, is_zero, zero};
 
 use crate::{Object, Value};

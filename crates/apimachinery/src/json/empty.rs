@@ -11,6 +11,8 @@ use crate::status::FieldError;
 
 /// Most fields that are noted for one document.
 const FIELDS_MAX: usize = 1000;
+/// Fields with longer paths are forgotten, because each path has its own copy of the keys above it.
+const PATH_BYTES_MAX: usize = 1024;
 
 /// The ends of the paths at which a rule or a default of upstream tells an empty value from an absent one.
 const TOLD_APART: &[&str] = &[
@@ -101,7 +103,16 @@ impl RemovedFields {
 
     /// Puts a step in front of the paths that were added since there were `from` of them.
     pub(super) fn prefix(&mut self, from: usize, step: impl Fn() -> String) {
-        prefix(&mut self.paths, from, |inner| member(&step(), inner));
+        if from == self.count() {
+            return;
+        }
+        let step = step();
+        prefix(&mut self.paths, from, |inner| {
+            match inner.is_empty() || step.len() + inner.len() > PATH_BYTES_MAX {
+                true => String::new(),
+                false => member(&step, inner),
+            }
+        });
     }
 
     fn told_apart(&self) -> impl Iterator<Item = (&String, &Value)> {
@@ -115,4 +126,19 @@ fn parent<'v, 'p>(object: &'v mut Value, path: &'p str) -> Option<(&'v mut crate
     let (parent, name) = path.rsplit_once('.')?;
     let pointer = format!("/{}", parent.replace(['.', '['], "/").replace(']', ""));
     Some((object.pointer_mut(&pointer)?.as_object_mut()?, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_below_a_very_long_key_are_forgotten() {
+        let mut fields = RemovedFields::default();
+        fields.add("a", Value::Null);
+        fields.add("b", Value::Null);
+        fields.prefix(1, || "k".repeat(PATH_BYTES_MAX));
+        fields.prefix(0, || "spec".to_owned());
+        assert_eq!(fields.paths, ["spec.a", ""]);
+    }
 }

@@ -64,17 +64,7 @@ pub fn prune_changed(
 }
 
 /// Like [`prune_changed`], for an object that has not been stored yet: a list that Go always writes stays empty, so
-/// that it can get an owner. Only storing makes it null.
-pub fn prune_sent(
-    schema: &Schema,
-    type_name: &str,
-    value: &mut Value,
-    known: &Value,
-) -> Result<Vec<String>, TypeError> {
-    read_sent(schema, type_name, value, known, Decoder::Text).map(|(unknown, _)| unknown)
-}
-
-/// Like [`prune_sent`], and also returns the lists and maps that were empty.
+/// that it can get an owner. Only storing makes it null. Also returns the lists and maps that were empty.
 pub fn read_sent(
     schema: &Schema,
     type_name: &str,
