@@ -13,6 +13,9 @@ use super::{Entry, Store, view};
 use crate::object::{Key, Object};
 use crate::pods::PodState;
 
+/// A pod with more index terms is decoded, because a search of them for each requirement would be quadratic.
+const SEARCHED_TERMS_MAX: usize = 64;
+
 #[derive(Debug)]
 pub(super) struct Facts {
     uid: Box<str>,
@@ -88,6 +91,9 @@ impl<'a> PodSummary<'a> {
     }
 
     pub fn is_selected_by(self, selector: &LabelSelector) -> bool {
+        if self.entry.terms.len() > SEARCHED_TERMS_MAX {
+            return selector.matches_object(self.store.tree(self.entry));
+        }
         selector.matches(|key| self.entry.terms.iter().find_map(|term| label_in(term, key)))
     }
 
