@@ -23,8 +23,8 @@ use kubeclient::{ObjectText, Served};
 
 use self::summary::Facts;
 use self::terms::{
-    FINISHED, SELECTOR_PREFIX, ZONE_PREFIX, claim_term, handle_term, label_term, orphan_term, selector_term,
-    terms,
+    FINISHED, SELECTOR_PREFIX, ZONE_PREFIX, claim_term, handle_term, label_term, orphan_term, owner_term,
+    selector_term, terms,
 };
 use crate::kinds::{self, Kind};
 use crate::object::{Key, Object};
@@ -291,7 +291,7 @@ impl Cache {
         namespace: &str,
         uid: &str,
     ) -> impl Iterator<Item = T> + use<'a, T> {
-        self.indexed(&format!("owner/{namespace}/{uid}"))
+        self.indexed(&owner_term(namespace, uid))
     }
 
     /// Objects that a namespaced `owner` controls.
@@ -342,7 +342,7 @@ impl Cache {
     /// The pods that a namespaced `owner` controls.
     pub fn summaries_of<'a>(&'a self, owner: Meta<'_>) -> impl Iterator<Item = PodSummary<'a>> + use<'a> {
         let store = self.store(Kind::Pod);
-        let entries = store.indexed(&format!("owner/{}/{}", owner.namespace(), owner.uid()));
+        let entries = store.indexed(&owner_term(owner.namespace(), owner.uid()));
         entries.filter_map(|entry| PodSummary::of(store, entry))
     }
 

@@ -11,7 +11,7 @@ use crate::pods::{PodExt, PodState};
 /// The index terms of an object.
 pub(super) fn terms(kind: Kind, object: &Value) -> Vec<String> {
     let meta = meta::of(object);
-    let owner = meta.controller().map(|owner| format!("owner/{}/{}", meta.namespace(), owner.uid));
+    let owner = meta.controller().map(|owner| owner_term(meta.namespace(), owner.uid));
     let mut terms: Vec<String> = owner.into_iter().collect();
     if kind == Kind::PersistentVolumeClaim {
         let volume = PersistentVolumeClaim::of(object).spec().volume_name();
@@ -72,6 +72,10 @@ pub(super) fn label_term(namespace: &str, key: &str, value: &str) -> String {
 pub(super) fn label_in<'a>(term: &'a str, key: &str) -> Option<&'a str> {
     let (_namespace, label) = term.strip_prefix("label/")?.split_once('/')?;
     label.strip_prefix(key)?.strip_prefix('=')
+}
+
+pub(super) fn owner_term(namespace: &str, uid: &str) -> String {
+    format!("owner/{namespace}/{uid}")
 }
 
 pub(super) fn orphan_term(namespace: &str) -> String {
