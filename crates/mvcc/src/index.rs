@@ -125,7 +125,7 @@ pub(crate) struct Cursor<'a> {
     end: Option<&'a [u8]>,
 }
 
-/// Numbers of keys: all, and those that existed at a revision.
+/// What a cursor has passed in a block: the number of its keys, and of those that existed at the revision of the read.
 pub(crate) struct Passed {
     pub(crate) keys: usize,
     pub(crate) live: i64,

@@ -35,7 +35,8 @@ enum Stored {
     Conflict,
 }
 
-/// Who decides the labels of a new object. After the defaults, inherited labels look like ones that a client has sent.
+/// Whether the client or the kind's strategy gives a new object its labels. The registry looks at the request for this,
+/// because defaults may copy labels into the object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Labels {
     Client,

@@ -171,8 +171,8 @@ impl Graph {
         self.items.get(uid)
     }
 
-    /// At most `count` objects to check, without those that were deleted meanwhile, or whose owners have appeared. At a
-    /// start, most pods arrive before their owners.
+    /// At most `count` objects for the collector to check. The graph skips an object that was deleted meanwhile, and
+    /// one whose owner has arrived since: at a start, the watches bring many pods before their owners.
     pub(super) fn take_suspects(&mut self, count: usize) -> Vec<Item> {
         let mut taken = Vec::new();
         while taken.len() < count
