@@ -63,11 +63,13 @@ pub struct Config {
     pub state_sync_interval: Duration,
     /// redb's page cache.
     pub state_cache_size_bytes: usize,
+    /// Whether new records are compressed in the state file. Release 0.1.0 cannot open such a file.
+    pub compresses_state: bool,
     /// Recent log entries kept in memory.
     pub log_tail_size_bytes: usize,
     /// Time between two transactions of the state file.
     pub flush_interval: Duration,
-    /// Size of a snapshot frame sent to another member.
+    /// Size of a snapshot frame sent to another member, and of a slice of a defragmentation.
     pub snapshot_chunk_size_bytes: usize,
     pub limits: mvcc::Limits,
     pub request_size_bytes_max: usize,
@@ -176,6 +178,7 @@ impl Config {
             wal_segment_size_bytes: 64 << 20,
             state_sync_interval: STATE_SYNC_INTERVAL,
             state_cache_size_bytes: 4 << 20,
+            compresses_state: true,
             log_tail_size_bytes: buffers.log_tail_size_bytes,
             flush_interval: buffers.flush_interval,
             snapshot_chunk_size_bytes: buffers.snapshot_chunk_size_bytes,
@@ -217,5 +220,10 @@ impl Config {
     /// small runs with `Buffers::tiny` have checkpoints, too.
     pub(crate) fn checkpoint_cost_bytes_min(&self) -> u64 {
         (self.log_tail_size_bytes as u64).saturating_mul(128).max(4096)
+    }
+
+    /// A state file in which less is free is defragmented only on request: 32 MiB. It follows the buffers, too.
+    pub(crate) fn defragment_size_bytes_min(&self) -> u64 {
+        self.checkpoint_cost_bytes_min() / 8
     }
 }

@@ -4,7 +4,8 @@
 //! <data-dir>/member/identity     cluster and member id, checksummed, written once
 //!                   lock         held while a process has the directory open
 //!                   wal/         the log
-//!                   state.redb   the state file; state.redb.incoming while a snapshot is received
+//!                   state.redb   the state file; state.redb.incoming while a snapshot is received,
+//!                                state.redb.defrag during a defragmentation
 //!                   index        a checkpoint of a large index; index.new while it is written
 //!                   quarantine   present while the member must not vote (quarantine.rs)
 //! ```
@@ -104,6 +105,10 @@ impl DataDir {
 
     pub(crate) fn incoming_state_file(&self) -> PathBuf {
         self.root.join("state.redb.incoming")
+    }
+
+    pub(crate) fn defragmented_state_file(&self) -> PathBuf {
+        self.root.join("state.redb.defrag")
     }
 
     pub(crate) fn checkpoint(&self) -> CheckpointFile {

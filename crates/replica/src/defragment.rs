@@ -2,7 +2,7 @@
 //!
 //! The content does not change. redb moves pages to the front in transactions of its own, so the file still opens after
 //! a crash.
-//! Not here: a running member, which reuses that space (state_file.rs).
+//! Not here: a running member, which copies the file (flusher/defragment.rs).
 
 use std::path::Path;
 use std::sync::Arc;

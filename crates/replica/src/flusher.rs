@@ -7,10 +7,11 @@
 //! scrubber (scrub.rs), without the lock.
 //! Invariant: a failed commit stops the member; it is never retried.
 //! Not here: starting and waking it (flusher/handle.rs), compaction (flusher/compaction.rs), checkpoints of the index
-//! (flusher/checkpoint.rs).
+//! (flusher/checkpoint.rs), defragmentation (flusher/defragment.rs).
 
 mod checkpoint;
 mod compaction;
+mod defragment;
 mod handle;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,17 +31,19 @@ use crate::planted::{self, Bug};
 use crate::raft_types::next_index;
 use crate::scrub::{ScrubPace, Scrubber};
 use crate::state::State;
-use crate::state_file::{Position, StateFile};
+use crate::state_file::{Position, StateFile, compress};
 use handle::Message;
 
 pub(crate) use checkpoint::Checkpointer;
+pub use defragment::DefragmentError;
+pub(crate) use defragment::Defragmenter;
 pub use handle::FlushError;
 pub(crate) use handle::{Flusher, FlusherHandle, channel};
 
 /// Records that are taken from the state, or released in it, under one lock.
 const PORTION_ROWS_MAX: usize = 16_384;
 
-/// Speed of the background work.
+/// Settings of the background work.
 pub(crate) struct Pace {
     /// Keys per slice of a compaction. The pause between two slices lets apply take the lock.
     pub compact_keys_max: usize,
@@ -49,6 +52,7 @@ pub(crate) struct Pace {
     pub flush_interval: Duration,
     pub sync_interval: Duration,
     pub scrub: ScrubPace,
+    pub compresses: bool,
 }
 
 /// What the thread or task works with.
@@ -66,6 +70,7 @@ struct Worker {
     is_clean: bool,
     scrubber: Scrubber,
     checkpointer: Checkpointer,
+    defragmenter: Defragmenter,
     pace: Pace,
     /// The last finished compaction, and the start time of the current one.
     compacted: i64,
@@ -98,7 +103,7 @@ impl Worker {
         handle: FlusherHandle,
         fatal: Fatal,
         pace: Pace,
-        checkpointer: Checkpointer,
+        (checkpointer, defragmenter): (Checkpointer, Defragmenter),
     ) -> Worker {
         let written = state.with_core(|core| core.file.position()).ok();
         let durable_at = Instant::now();
@@ -115,6 +120,7 @@ impl Worker {
             is_clean: false,
             scrubber: Scrubber::new(pace.scrub.clone()),
             checkpointer,
+            defragmenter,
             pace,
             compacted,
             compaction_began: None,
@@ -163,7 +169,7 @@ impl Worker {
     /// How long the thread waits for the next message.
     fn wait(&self) -> Wait {
         let pause = self.pause();
-        if self.compacting || !self.is_clean || self.checkpointer.pause().is_some() {
+        if self.compacting || !self.is_clean || self.slice_pauses().next().is_some() {
             return Wait::For(pause);
         }
         // Set before the position is compared: a change that is applied after the comparison then wakes the thread.
@@ -185,9 +191,18 @@ impl Worker {
     /// Time until the next periodic flush, or the next slice of other work.
     fn pause(&self) -> Duration {
         let until_flush = self.flush_at.saturating_duration_since(Instant::now());
-        let compacts = self.compacting && !self.checkpointer.is_writing();
-        let others = compacts.then_some(self.pace.compact_pause).into_iter().chain(self.checkpointer.pause());
+        let compacts = self.compacting && self.may_compact();
+        let others = compacts.then_some(self.pace.compact_pause).into_iter().chain(self.slice_pauses());
         others.fold(until_flush, Duration::min)
+    }
+
+    fn slice_pauses(&self) -> impl Iterator<Item = Duration> {
+        self.checkpointer.pause().into_iter().chain(self.defragmenter.pause())
+    }
+
+    /// A checkpoint and a copy of the file need the records to stay.
+    fn may_compact(&self) -> bool {
+        !self.checkpointer.is_writing() && !self.defragmenter.is_copying()
     }
 
     /// Runs after a message or a pause; returns `false` when the flusher must end.
@@ -206,6 +221,7 @@ impl Worker {
             }
             Some(Message::Changed) => {}
             Some(Message::Flush(sender)) => answer = Some(sender),
+            Some(Message::Defragment(waiter)) => self.request_defragmentation(waiter),
             Some(Message::Stop { flush }) => {
                 if flush && !self.fatal.is_set() {
                     self.flush(true);
@@ -217,7 +233,7 @@ impl Worker {
         if self.fatal.is_set() || !self.checkpoint() {
             return false;
         }
-        let deleted = !self.checkpointer.is_writing() && self.compact();
+        let deleted = self.may_compact() && self.compact();
         if answer.is_some() || deleted || Instant::now() >= self.flush_at {
             // Deletions change many pages. The log, which may be on the same disk, waits less for small portions.
             let durable = answer.is_some() || deleted || self.durable_at.elapsed() >= self.pace.sync_interval;
@@ -234,7 +250,7 @@ impl Worker {
         if let Some(answer) = answer {
             let _ = answer.send(());
         }
-        true
+        self.defragment()
     }
 
     /// Returns `false` if the member must stop.
@@ -256,10 +272,12 @@ impl Worker {
         }
         let started = Instant::now();
         let _write = self.handle.counters.progress.begin();
-        if let Err(error) = file.write(&rows, &position, durable) {
+        let compressed = self.pace.compresses.then(|| compress(&rows));
+        if let Err(error) = file.write(compressed.as_ref().unwrap_or(&rows), &position, durable) {
             self.fatal.set(FatalReason::StateFile(chain(&error)));
             return false;
         }
+        self.defragmenter.flushed(&rows);
         self.count(durable, started.elapsed(), rows.len());
         self.committed(&rows, position, &file, durable);
         true

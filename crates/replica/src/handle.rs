@@ -325,6 +325,11 @@ impl Handle {
         self.parts.storage.flusher.flush().await
     }
 
+    /// Like `flush`, and returns when the state file has given its free space back. The member goes on serving.
+    pub async fn defragment(&self) -> Result<(), crate::DefragmentError> {
+        self.parts.storage.flusher.defragment().await
+    }
+
     pub(crate) fn state_file(&self) -> Arc<StateFile> {
         self.parts.storage.state.with_core(|core| Arc::clone(&core.file))
     }

@@ -89,11 +89,13 @@ pub enum Bug {
     PeerUrlsIgnored,
     /// A leader whose disk is stalled goes on leading.
     StalledLeaderStays,
+    /// The directory is not synced after a running member has defragmented its state file.
+    CopyNameNotSynced,
 }
 
 /// Bugs that the crash suite must find within `DISK_BUG_STATES_MAX` states, each with a seed that finds it quickly.
 #[cfg(any(test, feature = "planted"))]
-pub const DISK_BUGS: [(Bug, u64); 13] = [
+pub const DISK_BUGS: [(Bug, u64); 14] = [
     (Bug::PositionAlone, 2),
     (Bug::PurgeAheadOfState, 1),
     (Bug::VoteNotSaved, 1),
@@ -107,6 +109,7 @@ pub const DISK_BUGS: [(Bug, u64); 13] = [
     (Bug::NeverDurable, 1),
     (Bug::RestoreNamedFirst, 5),
     (Bug::DefragmentedNotSynced, 1),
+    (Bug::CopyNameNotSynced, 1),
 ];
 
 #[cfg(any(test, feature = "planted"))]

@@ -19,7 +19,7 @@ use crate::codec::{self, CodecError};
 use crate::planted::{self, Bug};
 use crate::raft_types::Vote;
 use crate::state::{self, RestoreError};
-use crate::state_file::{NewStateFile, Position, StateFile, StateFileError, StateView};
+use crate::state_file::{NewStateFile, Position, StateFile, StateFileError, StateView, compress};
 
 const STREAM_VERSION: u8 = 1;
 
@@ -229,6 +229,7 @@ pub(crate) struct Import {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     cache_size_bytes: usize,
+    pub compresses: bool,
     partial: Option<PartialSnapshot>,
 }
 
@@ -243,7 +244,7 @@ struct PartialSnapshot {
 
 impl Import {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, cache_size_bytes: usize) -> Import {
-        Import { disk, path, cache_size_bytes, partial: None }
+        Import { disk, path, cache_size_bytes, compresses: true, partial: None }
     }
 
     pub(crate) fn take(&mut self, frame: Bytes) -> Result<(), SnapshotError> {
@@ -260,7 +261,7 @@ impl Import {
             FRAME_ROWS => {
                 let rows = rows(body)?;
                 partial.count += rows.len() as u64;
-                partial.file.add(rows)?;
+                partial.file.add(if self.compresses { compress(&rows) } else { rows })?;
             }
             FRAME_END if body.try_get_u64_le() == Ok(partial.count) => partial.complete = true,
             _ => return Err(SnapshotError::Damaged("end")),

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use mvcc::{Records, RecordsError, Revision, ScanBound, Scanned, Store};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ pub(crate) struct State {
     durable_next: watch::Sender<u64>,
     revision: watch::Sender<i64>,
     pub damage: Damage,
+    /// Held while another file gets the name of the state file. A snapshot and a defragmentation may do so at once.
+    pub naming: Mutex<()>,
     /// Applied term, for status.
     pub applied_term: AtomicU64,
     /// The last read of records had to wait for the disk.
@@ -73,6 +75,7 @@ impl State {
         State {
             revision: watch::Sender::new(store.revision()),
             damage: Damage::default(),
+            naming: Mutex::default(),
             core: RwLock::new(Core { store, position, file }),
             applied_next: watch::Sender::new(next),
             durable_next: watch::Sender::new(next),

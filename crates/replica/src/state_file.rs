@@ -7,8 +7,8 @@
 //!   applied index is exact after a crash between any two transactions.
 //! - Readers see the last committed transaction through a cached read transaction that is renewed after each commit.
 //!
-//! Not here: the tables and their rows (rows.rs), creating and compacting a file (new_file.rs), when to flush
-//! (flusher.rs), what rows mean (mvcc).
+//! Not here: the tables and their rows (rows.rs), creating and compacting a file (new_file.rs), compression
+//! (compression.rs), when to flush (flusher.rs), what rows mean (mvcc).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -21,18 +21,21 @@ use redb::{AccessGuard, Database, Durability, ReadableTableMetadata};
 use supervise::panic_text;
 use wal::Disk;
 
+pub(crate) use self::compression::compress;
+use self::compression::decompressed;
 use self::new_file::create;
 pub(crate) use self::new_file::{NewStateFile, compact};
 use self::open_database::{OpenDatabase, Reader};
 pub(crate) use self::position::Position;
 use self::rows::{
-    APPLIED_KEY, CHECKPOINT_KEY, FORMAT_KEY, FORMAT_VERSION, STORE_PREFIX, create_tables, record_key,
-    revision, unsealed, write_checkpoint_id, write_position, write_rows,
+    APPLIED_KEY, CHECKPOINT_KEY, FORMAT_COMPRESSED, FORMAT_KEY, FORMAT_PLAIN, STORE_PREFIX, create_tables,
+    record_key, revision, unsealed, write_checkpoint_id, write_position, write_rows,
 };
 use crate::codec::CodecError;
 use crate::environment::{Pages, exists};
 use crate::planted::{self, Bug};
 
+mod compression;
 mod new_file;
 mod open_database;
 mod position;
@@ -54,7 +57,7 @@ pub enum StateFileError {
     },
     #[error("state file {path} is closed, the member has stopped")]
     Closed { path: PathBuf },
-    #[error("state file {path} has format {found}, this version reads format {FORMAT_VERSION}")]
+    #[error("state file {path} has format {found}, this version reads formats up to {FORMAT_COMPRESSED}")]
     Format { path: PathBuf, found: u8 },
     #[error("state file {path} is damaged: {source}")]
     Damaged {
@@ -103,7 +106,7 @@ impl StateFile {
         let (open, reader) = OpenDatabase::new(database, pages).map_err(wrap)?;
         let format = meta_row(path, &reader, FORMAT_KEY)?;
         match format.as_deref() {
-            Some([FORMAT_VERSION]) => Ok(StateFile {
+            Some([FORMAT_PLAIN | FORMAT_COMPRESSED]) => Ok(StateFile {
                 disk: Arc::clone(disk),
                 path: path.to_owned(),
                 open,
@@ -172,9 +175,13 @@ impl StateFile {
         *self.open.database.lock() = None;
     }
 
-    /// Another file has taken this file's name. Existing views still work.
+    /// Another file takes this file's name. Existing views still work.
     pub(crate) fn replaced(&self) {
         self.open.replaced();
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.open.is_replaced()
     }
 
     pub(crate) fn position(&self) -> Result<Position, StateFileError> {
@@ -242,7 +249,8 @@ impl StateFile {
                 return Ok((Some(key.value()), size_bytes));
             }
             size_bytes += value.value().len() as u64;
-            if let Err(error) = mvcc::verify_record(revision(key.value()), value.value()) {
+            if let Err(error) = mvcc::verify_record(revision(key.value()), RecordInPage::new(value).as_ref())
+            {
                 damaged(&error);
             }
         }
@@ -292,8 +300,7 @@ impl StateView {
     pub(crate) fn records(
         &self,
     ) -> Result<impl Iterator<Item = Result<(Revision, Bytes), StateFileError>> + use<>, StateFileError> {
-        let copied =
-            |(revision, bytes): (_, RecordInPage)| (revision, Bytes::copy_from_slice(bytes.as_ref()));
+        let copied = |(revision, record): (_, RecordInPage)| (revision, record.into_bytes());
         Ok(self.records_in_pages(Revision::default())?.map(move |row| row.map(copied)))
     }
 
@@ -309,17 +316,36 @@ impl StateView {
             // The rows may outlive the view, and need an open database.
             let _open = &reader;
             let (key, value) = row.map_err(|error| database_error(&path, error))?;
-            Ok((revision(key.value()), RecordInPage(value)))
+            Ok((revision(key.value()), RecordInPage::new(value)))
         }))
     }
 }
 
-/// A record's bytes where redb has read them.
-pub(crate) struct RecordInPage(AccessGuard<'static, &'static [u8]>);
+/// A record's bytes, where redb has read them if they are not compressed.
+pub(crate) enum RecordInPage {
+    Plain(AccessGuard<'static, &'static [u8]>),
+    Decompressed(Vec<u8>),
+}
+
+impl RecordInPage {
+    fn new(stored: AccessGuard<'static, &'static [u8]>) -> RecordInPage {
+        decompressed(stored.value()).map_or(RecordInPage::Plain(stored), RecordInPage::Decompressed)
+    }
+
+    fn into_bytes(self) -> Bytes {
+        match self {
+            RecordInPage::Plain(stored) => Bytes::copy_from_slice(stored.value()),
+            RecordInPage::Decompressed(record) => record.into(),
+        }
+    }
+}
 
 impl AsRef<[u8]> for RecordInPage {
     fn as_ref(&self) -> &[u8] {
-        self.0.value()
+        match self {
+            RecordInPage::Plain(stored) => stored.value(),
+            RecordInPage::Decompressed(record) => record,
+        }
     }
 }
 
@@ -339,7 +365,7 @@ pub(crate) struct PinnedRecords(Arc<Reader>);
 impl Records for PinnedRecords {
     fn read(&self, revision: Revision) -> Result<Option<Bytes>, RecordsError> {
         let found = self.0.records.get(record_key(revision)).map_err(unreadable)?;
-        Ok(found.map(|guard| Bytes::copy_from_slice(guard.value())))
+        Ok(found.map(|stored| RecordInPage::new(stored).into_bytes()))
     }
 
     fn scan(&self, from: Revision, bound: ScanBound) -> Result<Scanned, RecordsError> {
@@ -348,7 +374,7 @@ impl Records for PinnedRecords {
         scanned.take(
             range.map(|row| {
                 let (key, value) = row.map_err(unreadable)?;
-                Ok((revision(key.value()), Bytes::copy_from_slice(value.value())))
+                Ok((revision(key.value()), RecordInPage::new(value).into_bytes()))
             }),
             bound,
         )?;
@@ -395,84 +421,4 @@ fn checked(path: &Path, key: &[u8], stored: &[u8]) -> Result<Bytes, StateFileErr
 mod crash_tests;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft_types::log_id;
-
-    fn open(path: &Path) -> StateFile {
-        let disk: Arc<dyn Disk> = Arc::new(wal::RealDisk::new());
-        StateFile::open(&disk, path, 1 << 20).unwrap()
-    }
-
-    fn record(main: i64, sub: i64, text: &str) -> Row {
-        Row::Record(Revision { main, sub }, Bytes::copy_from_slice(text.as_bytes()))
-    }
-
-    fn position(index: u64) -> Position {
-        Position { applied: Some(log_id(1, index)), removed: vec![7], ..Position::default() }
-    }
-
-    #[test]
-    fn whatever_a_damaged_page_contains_the_error_names_the_file() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("state.redb");
-        open(&path).write(&[record(2, 0, "a")], &position(5), true).unwrap();
-        let whole = std::fs::read(&path).unwrap();
-        let disk: Arc<dyn Disk> = Arc::new(wal::RealDisk::new());
-        let mut errors = 0;
-        for page in 1..whole.len().min(64 * 4096) / 4096 {
-            let mut damaged = whole.clone();
-            damaged[page * 4096..(page + 1) * 4096].fill(9);
-            std::fs::write(&path, damaged).unwrap();
-            let read = or_damaged(&path, || StateFile::open(&disk, &path, 1 << 20)?.position());
-            if let Err(error) = read {
-                assert!(error.to_string().contains("state.redb"), "{error}");
-                errors += 1;
-            }
-        }
-        assert!(errors > 0, "no page matters");
-    }
-
-    #[test]
-    fn rows_come_back_in_revision_order_with_their_position() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("state.redb");
-        let file = open(&path);
-        assert_eq!(file.position().unwrap(), Position::default());
-        let meta = Row::Meta(Bytes::from_static(b"alarm"), Bytes::from_static(b"none"));
-        file.write(&[record(2, 0, "a"), record(2, 1, "b"), meta, record(3, 0, "c")], &position(5), false)
-            .unwrap();
-        file.write(&[Row::DeleteRecord(Revision { main: 2, sub: 0 }), record(4, 0, "d")], &position(6), true)
-            .unwrap();
-        drop(file);
-
-        let file = Arc::new(open(&path));
-        let view = file.view().unwrap();
-        assert_eq!(view.position, position(6));
-        assert_eq!(view.meta().unwrap(), [(Bytes::from_static(b"alarm"), Bytes::from_static(b"none"))]);
-        let records: Vec<_> = view.records().unwrap().map(|row| row.unwrap().1).collect();
-        assert_eq!(records, ["b", "c", "d"]);
-        assert_eq!(file.read(Revision { main: 3, sub: 0 }).unwrap().unwrap(), "c");
-        assert_eq!(file.read(Revision { main: 2, sub: 0 }).unwrap(), None);
-        let scan = |rows_max, size_bytes_max| {
-            let bound = ScanBound { rows_max, size_bytes_max };
-            let scanned = file.scan(Revision { main: 3, sub: 0 }, bound).unwrap();
-            (scanned.rows.len(), scanned.is_last)
-        };
-        assert_eq!(
-            [scan(1, 100), scan(9, 1), scan(9, 2), scan(9, 3)],
-            [(1, false), (1, false), (2, false), (2, true)]
-        );
-    }
-
-    #[test]
-    fn a_view_does_not_move_while_the_file_goes_on() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = Arc::new(open(&directory.path().join("s")));
-        file.write(&[record(2, 0, "a")], &position(1), false).unwrap();
-        let view = file.view().unwrap();
-        file.write(&[record(3, 0, "b")], &position(2), true).unwrap();
-        assert_eq!(view.records().unwrap().count(), 1);
-        assert_eq!(view.position, position(1));
-    }
-}
+mod tests;

@@ -247,7 +247,10 @@ impl StateMachine {
         // Before the state changes and without its lock, because the disk may take long. Meanwhile the flusher writes
         // to the old file, which has no name any more; the snapshot includes those rows.
         let (disk, from, to) = (self.disk.clone(), file.path().to_owned(), target.clone());
+        let state = self.state.clone();
         let naming = self.environment.blocking(move || {
+            let _naming = state.naming.lock();
+            state.with_core(|core| core.file.replaced());
             let directory = to.parent().unwrap_or(&to);
             if planted::is(Bug::StateRemovedFirst) {
                 disk.remove(&to)?;
@@ -262,7 +265,6 @@ impl StateMachine {
             self.flusher.nudge(store.unflushed_size_bytes());
             std::mem::replace(core, Core { store, position, file: Arc::new(file.renamed(target)) })
         });
-        old.file.replaced();
         self.log.applied(next);
         self.state.durable(next);
         self.state.announce_install();

@@ -1,6 +1,4 @@
 //! The Maintenance service: status, checksums, alarms, snapshots, moving the leader.
-//!
-//! `Defragment` only flushes the state to disk, because the store reuses free space continuously.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -116,7 +114,7 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let allowed = self.admit_maintenance(&request, Learner::Refuses)?;
         let begin = std::time::Instant::now();
-        allowed.replica().flush().await.map_err(status::flush)?;
+        allowed.replica().defragment().await.map_err(status::defragment)?;
         self.context.metrics.defragment.observe(begin.elapsed());
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }

@@ -227,11 +227,7 @@ fn log(page: &mut Page, internals: &Internals) {
     page.histogram("etcd_disk_backend_snapshot_duration_seconds", help, &counts.backup.durations());
     let help = "Durations of defragmentations.";
     page.histogram("etcd_disk_backend_defrag_duration_seconds", help, &counts.defragment.durations());
-    page.gauge(
-        "etcd_disk_defrag_inflight",
-        "Running defragmentations: always 0, because they do not block.",
-        0,
-    );
+    page.gauge("etcd_disk_defrag_inflight", "Defragmentations that block the member: always 0.", 0);
     let help = "Durations of syncing a received snapshot to disk.";
     page.histogram("etcd_snap_db_fsync_duration_seconds", help, &metrics.snapshot_sync);
     page.histogram("etcd_snap_fsync_duration_seconds", help, &metrics.snapshot_sync);

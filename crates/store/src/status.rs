@@ -200,6 +200,13 @@ pub(crate) fn flush(error: FlushError) -> Status {
     }
 }
 
+pub(crate) fn defragment(error: replica::DefragmentError) -> Status {
+    match error {
+        replica::DefragmentError::Flush(error) => flush(error),
+        replica::DefragmentError::Failed(_) => Status::unknown(error.to_string()),
+    }
+}
+
 pub(crate) fn lease(error: LeaseError) -> Status {
     match &error {
         LeaseError::NoLeader => Refusal::NoLeader.into(),

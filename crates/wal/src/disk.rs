@@ -72,6 +72,10 @@ impl<D: Disk + ?Sized> Disk for Arc<D> {
     fn elapsed(&self) -> Duration {
         (**self).elapsed()
     }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        (**self).free_bytes(path)
+    }
 }
 
 /// Files and directories. A created, renamed or removed name is durable only after `sync_directory`.
@@ -90,6 +94,10 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
     /// Time of a monotonic clock, for metrics only.
     fn elapsed(&self) -> Duration;
+    /// The room on the file system of `path`, if it is known.
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// The operating system's files.
@@ -196,6 +204,12 @@ impl Disk for RealDisk {
 
     fn elapsed(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        let found = rustix::fs::statvfs(path).ok()?;
+        // Some file systems of user space report no size at all.
+        found.f_bavail.checked_mul(found.f_frsize).filter(|_| found.f_blocks > 0)
     }
 }
 

@@ -346,7 +346,9 @@ fn key(random: &mut Random) -> Bytes {
 }
 
 fn put(random: &mut Random) -> Put {
+    // The state file compresses the long ones.
     let size = random.below(300) as usize;
+    let size = if size.is_multiple_of(8) { 4 * size } else { size };
     // If the lease does not exist, every member refuses the command in the same way.
     let lease = if random.below(5) == 0 { random.below(6) as i64 + 1 } else { 0 };
     Put { key: key(random), value: vec![random.below(256) as u8; size].into(), lease, ..Put::default() }

@@ -91,7 +91,8 @@ impl<'a> Run<'a> {
             0..=6 => self.append().await?,
             7..=11 => self.apply().await?,
             12..=14 => tokio::time::sleep(FLUSHED).await,
-            15 | 16 => self.flush().await?,
+            15 => self.flush().await?,
+            16 => self.defragment().await?,
             17 => tokio::time::sleep(COMPACTED).await,
             18 => self.vote().await?,
             19 | 20 => self.purge().await?,
@@ -195,6 +196,16 @@ impl<'a> Run<'a> {
     async fn flush(&mut self) -> Result<(), String> {
         self.report.flushes += 1;
         self.recovered.machine.flusher.flush().await.map_err(|error| error.to_string())
+    }
+
+    /// The following writes meet a copy that has just begun, or one that has just ended.
+    async fn defragment(&mut self) -> Result<(), String> {
+        let patience = [Duration::from_micros(500), Duration::from_secs(60)][self.random.below(2) as usize];
+        let done = tokio::time::timeout(patience, self.recovered.machine.flusher.defragment()).await;
+        done.unwrap_or(Ok(())).map_err(|error| error.to_string())?;
+        self.append().await?;
+        self.apply().await?;
+        self.flush().await
     }
 
     async fn vote(&mut self) -> Result<(), String> {

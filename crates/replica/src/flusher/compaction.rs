@@ -84,6 +84,7 @@ impl Worker {
                 "finished scheduled compaction"
             );
         }
+        self.defragmenter.compacted(sizes.0, ended.then_some(finished));
         self.compacted = finished;
         if !more || ended {
             self.compaction_began = None;

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::compaction::CompactionCounters;
-use super::{Checkpointer, Pace, Worker};
+use super::defragment::Waiter;
+use super::{Checkpointer, DefragmentError, Defragmenter, Pace, Worker};
 use crate::environment::{Environment, Threads};
 use crate::fatal::Fatal;
 use crate::histogram::Histogram;
@@ -38,6 +39,7 @@ pub(super) enum Message {
     Changed,
     /// Answer after everything applied so far is durable.
     Flush(oneshot::Sender<()>),
+    Defragment(Waiter),
     /// Stop, after a last durable flush or at once.
     Stop {
         flush: bool,
@@ -122,12 +124,24 @@ impl FlusherHandle {
 
     pub(crate) async fn flush(&self) -> Result<(), FlushError> {
         let (sender, receiver) = oneshot::channel();
-        self.sender.try_send(Message::Flush(sender)).map_err(|error| match error {
+        self.request(Message::Flush(sender))?;
+        receiver.await.map_err(|_| FlushError::Stopped)
+    }
+
+    pub(crate) async fn defragment(&self) -> Result<(), DefragmentError> {
+        self.flush().await?;
+        let (sender, receiver) = oneshot::channel();
+        self.request(Message::Defragment(sender))?;
+        receiver.await.map_err(|_| FlushError::Stopped)?
+    }
+
+    fn request(&self, message: Message) -> Result<(), FlushError> {
+        self.sender.try_send(message).map_err(|error| match error {
             TrySendError::Full(_) => FlushError::TooManyRequests,
             TrySendError::Disconnected(_) => FlushError::Stopped,
         })?;
         self.wake.notify_one();
-        receiver.await.map_err(|_| FlushError::Stopped)
+        Ok(())
     }
 }
 
@@ -139,9 +153,9 @@ impl Flusher {
         fatal: Fatal,
         environment: Environment,
         pace: Pace,
-        checkpointer: Checkpointer,
+        slices: (Checkpointer, Defragmenter),
     ) -> std::io::Result<Flusher> {
-        let mut worker = Worker::new(state, handle.clone(), fatal, pace, checkpointer);
+        let mut worker = Worker::new(state, handle.clone(), fatal, pace, slices);
         let running = match &environment.threads {
             Threads::System => {
                 let thread = std::thread::Builder::new().name("flusher".into());

@@ -124,7 +124,8 @@ impl SnapshotReceiver {
 
     fn begin(&self) -> Box<Partial> {
         let (config, path) = (&self.cluster.config, self.data_dir.incoming_state_file());
-        let import = Import::new(config.surroundings.disk.clone(), path, config.state_cache_size_bytes);
+        let mut import = Import::new(config.surroundings.disk.clone(), path, config.state_cache_size_bytes);
+        import.compresses = config.compresses_state;
         Box::new(Partial { import, frames: 0, began: Instant::now() })
     }
 

@@ -32,7 +32,7 @@ use crate::read_index::{ReadIndex, Rounds};
 use crate::start_error::StartError;
 use crate::storage::Storage;
 use crate::voting::Voting;
-use crate::{first_election, log_version, prober, purge, snapshot, stall, timers};
+use crate::{first_election, log_version, prober, purge, read_ahead, snapshot, stall, timers};
 
 fn raft_config(config: &Config) -> Result<Arc<openraft::Config>, StartError> {
     // At least 5; see `check`.
@@ -248,4 +248,9 @@ fn start_tasks(parts: &Parts) {
     tasks.spawn("member watchdog", parts.membership.clone().watchdog(parts.fatal.clone(), shutdown()));
     tasks.spawn("log version", log_version::run(cluster(), state(), proposer(), shutdown()));
     tasks.spawn("quarantine", quarantine.run(shutdown()));
+    let environment = &parts.cluster.config.surroundings;
+    // A simulated disk has no cache.
+    if environment.has_sockets() {
+        tasks.spawn("read-ahead", read_ahead::run(environment.clone(), data_dir.state_file(), shutdown()));
+    }
 }

@@ -9,7 +9,7 @@ use super::open::{Opened, check_identity, lock, open};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::fatal::Fatal;
-use crate::flusher::{self, Checkpointer, Flusher, Pace};
+use crate::flusher::{self, Checkpointer, Defragmenter, Flusher, Pace};
 use crate::force_new_cluster;
 use crate::leases::Leases;
 use crate::log_owner::LogOwner;
@@ -102,9 +102,12 @@ pub(super) async fn recover_opened(
         flush_interval: config.flush_interval,
         sync_interval: config.state_sync_interval,
         scrub: config.scrub.clone(),
+        compresses: config.compresses_state,
     };
     let checkpointer = Checkpointer::new(data_dir.checkpoint(), config.checkpoint_cost_bytes_min());
-    let flusher = Flusher::start(flusher_handle, inbox, state, fatal, environment, pace, checkpointer)
+    let copy = data_dir.defragmented_state_file();
+    let slices = (checkpointer, state.with_core(|core| Defragmenter::new(config, copy, &core.file)));
+    let flusher = Flusher::start(flusher_handle, inbox, state, fatal, environment, pace, slices)
         .map_err(|source| StartError::Io { path: data_dir.state_file(), source })?;
     replay(&mut machine, decides_alone).await?;
     Ok(RecoveredMember { machine, flusher, log_owner, removed_by_force })

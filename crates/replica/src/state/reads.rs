@@ -160,7 +160,7 @@ impl State {
     }
 
     /// A read that fails because the member is stopping is no damage.
-    pub(super) fn note_unreadable(&self, file: &StateFile, error: &RecordsError) {
+    pub(crate) fn note_unreadable(&self, file: &StateFile, error: &RecordsError) {
         if !file.is_closed() {
             self.damage.record(file, error);
         }

@@ -1,5 +1,5 @@
 //! Creates files that get their final name only when they are complete: the first state file, and one filled from a
-//! snapshot. Also compacts a closed file.
+//! snapshot or from the current file. Also compacts a closed file.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::planted::{self, Bug};
 
 const COMPACT_CACHE_SIZE_BYTES: usize = 64 << 20;
 
-/// A state file that is being filled from a snapshot, under a temporary name.
+/// A state file that is being filled under a temporary name.
 pub(crate) struct NewStateFile {
     path: PathBuf,
     database: Database,

@@ -4,7 +4,7 @@
 //! - redb cannot read from a dropped database, so each view holds it, possibly longer than `StateFile` does.
 //! - A member that stops closes the database at once, even if views exist, because the next process may open the file
 //!   right after.
-//! - A file that was replaced by a snapshot is closed when its last view is dropped. This may happen on Raft's thread,
+//! - A file that was replaced by another is closed when its last view is dropped. This may happen on Raft's thread,
 //!   so closing it does not write to the disk.
 //!
 //! Not here: tables and rows (rows.rs).
@@ -46,11 +46,15 @@ impl OpenDatabase {
     pub(super) fn replaced(&self) {
         self.is_replaced.store(true, Ordering::Relaxed);
     }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::Relaxed)
+    }
 }
 
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
-        if self.is_replaced.load(Ordering::Relaxed) {
+        if self.is_replaced() {
             self.pages.cut_off();
         }
     }

@@ -9,6 +9,7 @@ use mvcc::{Revision, Row};
 use redb::{Database, ReadableDatabase as _, TableDefinition};
 
 use super::Position;
+use super::compression::is_compressed;
 use crate::planted::{self, Bug};
 
 /// Key: main revision in the high 64 bits, sub revision in the low 64. New records are only appended.
@@ -20,7 +21,9 @@ pub(super) const STORE_PREFIX: &[u8] = b"m/";
 pub(super) const FORMAT_KEY: &[u8] = b"r/format";
 pub(super) const APPLIED_KEY: &[u8] = b"r/applied";
 pub(super) const CHECKPOINT_KEY: &[u8] = b"r/index";
-pub(super) const FORMAT_VERSION: u8 = 1;
+/// A file has this format until it gets a compressed record, so that older builds open it as long as they can.
+pub(super) const FORMAT_PLAIN: u8 = 1;
+pub(super) const FORMAT_COMPRESSED: u8 = 2;
 /// Limit of rows inserted through one cursor. The cursor copies them into one growing buffer. A large buffer was
 /// returned to the kernel and zeroed again each time, which took a sixth of all CPU time under load.
 const APPEND_ROWS_MAX: usize = 128;
@@ -39,7 +42,7 @@ pub(super) fn create_tables(database: &Database) -> Result<(), redb::Error> {
         transaction.open_table(RECORDS)?;
         let mut meta = transaction.open_table(META)?;
         if redb::ReadableTable::get(&meta, FORMAT_KEY)?.is_none() {
-            meta.insert(FORMAT_KEY, sealed(FORMAT_KEY, &[FORMAT_VERSION]).as_slice())?;
+            meta.insert(FORMAT_KEY, sealed(FORMAT_KEY, &[FORMAT_PLAIN]).as_slice())?;
         }
     }
     transaction.commit()?;
@@ -66,6 +69,9 @@ pub(super) fn write_checkpoint_id(
 pub(super) fn write_rows(transaction: &redb::WriteTransaction, rows: &[Row]) -> Result<(), redb::Error> {
     let mut records = transaction.open_table(RECORDS)?;
     let mut meta = transaction.open_table(META)?;
+    if rows.iter().any(|row| matches!(row, Row::Record(_, stored) if is_compressed(stored))) {
+        meta.insert(FORMAT_KEY, sealed(FORMAT_KEY, &[FORMAT_COMPRESSED]).as_slice())?;
+    }
     let mut rest = rows;
     while !rest.is_empty() {
         // Consecutive records are inserted through a cursor at the end of the table, which costs half as much as single

@@ -6,6 +6,7 @@
 
 mod checkpoints;
 mod corruption;
+mod defragment;
 mod force;
 mod leases;
 mod load;

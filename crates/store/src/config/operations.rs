@@ -25,6 +25,7 @@ pub struct Operations {
     pub lease_checkpoint_interval: Option<Duration>,
     /// Separate directory for the log.
     pub wal_dir: Option<PathBuf>,
+    pub state_compression: bool,
     pub compaction_batch_limit: usize,
     pub compaction_sleep_interval: Duration,
     /// Least number of log entries kept, whatever their size.
@@ -48,6 +49,7 @@ impl Default for Operations {
             compact_hash_check_interval: None,
             lease_checkpoint_interval: None,
             wal_dir: None,
+            state_compression: true,
             compaction_batch_limit: 1000,
             compaction_sleep_interval: Duration::from_millis(10),
             snapshot_catchup_entries: 5000,
@@ -81,6 +83,7 @@ impl Operations {
             compact_hash_check_interval: Some(hash_check).filter(|_| hash_check_on),
             lease_checkpoint_interval: Some(LEASE_CHECKPOINT_INTERVAL).filter(|_| checkpoints),
             wal_dir: Some(wal_dir).filter(|path| !path.is_empty()).map(PathBuf::from),
+            state_compression: flags.is_on("state-compression"),
             compaction_batch_limit: number::<usize>(flags, "compaction-batch-limit")?.max(1),
             compaction_sleep_interval: duration(flags, "compaction-sleep-interval")?,
             snapshot_catchup_entries: number(flags, "snapshot-catchup-entries")?,
@@ -97,6 +100,7 @@ impl Operations {
         replica.compact_hash_check_interval = self.compact_hash_check_interval;
         replica.lease_checkpoint_interval = self.lease_checkpoint_interval;
         replica.wal_dir = self.wal_dir.clone();
+        replica.compresses_state = self.state_compression;
         replica.compact_keys_max = self.compaction_batch_limit;
         replica.compact_pause = self.compaction_sleep_interval;
         replica.log_entries_min = self.snapshot_catchup_entries;

@@ -30,6 +30,7 @@ rows! {
     Value Ignored "max-wals" "5" "Log files to keep.";
     Value Honoured "quota-backend-bytes" "0" "Size that raises the NOSPACE alarm; 0 means 2 GiB, negative means none.";
     Value Honoured "memory-budget-bytes" "0" "Memory for the index, leases, answers, writes and watches; 0 means half of the machine's or the cgroup's.";
+    Switch Honoured "state-compression" "true" "Compress records in the state file; with false, etcdctl defrag leaves a file that 0.1.0 opens.";
     Value Honoured "max-watches" "0" "Most watches on this member; 0 means one for each 4 KiB of the memory budget.";
     Value Ignored "backend-bbolt-freelist-type" "map" "Free list of etcd's file format.";
     Value Ignored "backend-batch-interval" "" "Longest time until a commit of the state file.";
