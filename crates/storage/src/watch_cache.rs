@@ -3,7 +3,8 @@
 //! Invariants:
 //! - Events of a resource are in the order of revisions. The state at an earlier revision is computed by undoing later
 //!   events, so no snapshots are kept.
-//! - The history is limited in events and bytes; a request for older events gets `TooOld`.
+//! - The history is limited in events and bytes, and shrinks with age (expiry.rs); a request for older events gets
+//!   `TooOld`.
 //! - A watcher is a position in the history, without a buffer, so a slow one costs nothing and delays no other.
 //!   Only watchers in this process hold back writers and the history (followers.rs).
 //! - Locks are held only for short, synchronous sections.
@@ -11,6 +12,7 @@
 //! Not here: where changes come from (feed.rs).
 
 mod by_node;
+pub(crate) mod expiry;
 mod followers;
 mod frames;
 mod objects;
@@ -18,7 +20,7 @@ mod own_writes;
 mod wakes;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use apimachinery::kinds::{self, Resource, Text};
@@ -212,11 +214,12 @@ impl WatchCache {
             if revision >= state.revision && applied.max(state.revision) >= revision {
                 return Ok(Snapshot { objects: state.objects.clone(), revision });
             }
+            if let Some(pinned) = state.pinned.iter().find(|pinned| pinned.revision == revision) {
+                pinned.idle_intervals.store(0, Ordering::Relaxed);
+                return Ok(Snapshot { objects: pinned.objects.clone(), revision });
+            }
             if revision < state.oldest {
                 return Err(TooOld { wanted: revision, oldest: state.oldest });
-            }
-            if let Some((_, objects)) = state.pinned.iter().find(|(at, _)| *at == revision) {
-                return Ok(Snapshot { objects: objects.clone(), revision });
             }
             let later = state.history.iter().rev().take_while(|event| event.revision > revision);
             (state.objects.clone(), later.cloned().collect::<Vec<_>>())
@@ -228,8 +231,9 @@ impl WatchCache {
                 None => objects.remove(&event.item),
             }
         }
-        kind.state.write().pin(revision, &objects);
-        Ok(Snapshot { objects, revision })
+        let snapshot = Snapshot { objects, revision };
+        kind.pin(&snapshot);
+        Ok(snapshot)
     }
 }
 
@@ -254,7 +258,15 @@ struct State {
     size_bytes: usize,
     /// The history contains every event after this revision.
     oldest: i64,
-    pinned: VecDeque<(i64, Objects)>,
+    pinned: VecDeque<Pinned>,
+}
+
+/// A past state, for the next pages of a list.
+struct Pinned {
+    revision: i64,
+    objects: Objects,
+    /// Since its last use; see expiry.rs.
+    idle_intervals: AtomicUsize,
 }
 
 impl State {
@@ -263,15 +275,13 @@ impl State {
         self.history.len() > factor * HISTORY_EVENTS_MAX || self.size_bytes > factor * HISTORY_BYTES_MAX
     }
 
-    /// Keeps a past state, unless it is already kept or older than the history.
-    fn pin(&mut self, revision: i64, objects: &Objects) {
-        if revision < self.oldest || self.pinned.iter().any(|(at, _)| *at == revision) {
-            return;
-        }
-        if self.pinned.len() >= PINNED_STATES_MAX {
-            self.pinned.pop_front();
-        }
-        self.pinned.push_back((revision, objects.clone()));
+    fn drop_oldest(&mut self) -> Option<Arc<CacheEvent>> {
+        let event = self.history.pop_front()?;
+        self.first += 1;
+        self.size_bytes -= event.size_bytes();
+        // If a revision has several events, all of them are removed together.
+        self.oldest = event.revision;
+        Some(event)
     }
 }
 
@@ -318,6 +328,18 @@ impl KindCache {
         self.state.read().objects.clone()
     }
 
+    /// Keeps a past state, unless it is already kept.
+    pub(crate) fn pin(&self, Snapshot { objects, revision }: &Snapshot) {
+        let pinned = &mut self.state.write().pinned;
+        if pinned.iter().any(|pinned| pinned.revision == *revision) {
+            return;
+        }
+        if pinned.len() >= PINNED_STATES_MAX {
+            pinned.pop_front();
+        }
+        pinned.push_back(Pinned { revision: *revision, objects: objects.clone(), idle_intervals: 0.into() });
+    }
+
     /// Replaces the whole state after it was read again at `revision`. The events before are unknown.
     pub fn reset(&self, objects: Objects, revision: i64) {
         let mut state = self.state.write();
@@ -350,11 +372,9 @@ impl KindCache {
         }
         state.revision = revision;
         while state.exceeds(1) && (state.exceeds(HISTORY_FACTOR_MAX) || !self.followers.need(state.first)) {
-            let Some(event) = state.history.pop_front() else { break };
-            state.first += 1;
-            state.size_bytes -= event.size_bytes();
-            // If a revision has several events, all of them are removed together.
-            state.oldest = event.revision;
+            if state.drop_oldest().is_none() {
+                break;
+            }
         }
         let (first, next) = (state.first, state.first + state.history.len() as u64);
         drop(state);

@@ -230,12 +230,14 @@ impl Cacher {
         {
             return Ok(snapshot);
         }
-        self.snapshot_from_store(stored, revision).await.map_err(|error| match error {
+        let snapshot = self.snapshot_from_store(stored, revision).await.map_err(|error| match error {
             ReadError::Compacted => Status::expired(format!(
                 "The provided resource version is too old: {revision}, it has been compacted"
             )),
             other => other.into(),
-        })
+        })?;
+        self.kind(stored)?.pin(&snapshot);
+        Ok(snapshot)
     }
 
     async fn snapshot_from_store(&self, stored: &Resource, revision: i64) -> Result<Snapshot, ReadError> {
@@ -274,10 +276,14 @@ fn page(
     let mut last: &str = "";
     let mut scan = snapshot.records(namespace, start);
     for (key, record) in scan.by_ref() {
-        if !selection.selects(resource, record) {
+        // As upstream, a full page does not look for another match, so the last page may be empty. Only the pods of a
+        // node come from an index there.
+        let is_full = limit > 0 && items.len() == limit;
+        let is_exact = !is_full || selection.node().is_some();
+        if is_exact && !selection.selects(resource, record) {
             continue;
         }
-        if limit > 0 && items.len() == limit {
+        if is_full {
             list_meta.continue_token = encode_token(Some(snapshot.revision), &format!("{last}\0"));
             if selection.selects_all() {
                 list_meta.remaining = i64::try_from(scan.count() + 1).ok();

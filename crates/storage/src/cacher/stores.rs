@@ -18,7 +18,7 @@ use tracing::warn;
 use crate::etcd::{ReadError, Storage};
 use crate::feed::{Feed, Interrupted, Reader};
 use crate::store_revision::StoreRevision;
-use crate::watch_cache::WatchCache;
+use crate::watch_cache::{WatchCache, expiry};
 use crate::{Cacher, OpenError, StoreClients, compaction};
 
 /// Between attempts to copy objects while a store does not answer.
@@ -83,6 +83,11 @@ pub(super) async fn start(
         for (index, (storage, affects_requests)) in all.into_iter().enumerate() {
             let feed = Feed::new(storage.clone(), index, cache.clone(), readers.clone());
             tasks.spawn_until("feed", shutdown, feed.clone().run(shutdown.clone()));
+            tasks.spawn_until(
+                "history expiry",
+                shutdown,
+                expiry::run(cache.clone(), index, shutdown.clone()),
+            );
             let (compacted, interval, stop) =
                 (storage.clone(), config.etcd_compaction_interval, shutdown.clone());
             tasks.spawn_restarting("compaction", move || {

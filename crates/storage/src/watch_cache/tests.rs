@@ -45,11 +45,10 @@ fn the_state_at_an_earlier_revision_is_the_present_with_later_events_undone() {
     assert_eq!(at(14), ["a/x@14", "a/y@12"]);
     assert_eq!(at(15), ["a/x@14"]);
     assert_eq!(cache.snapshot_at(&kind, 9).unwrap_err(), TooOld { wanted: 9, oldest: 10 });
-    let pinned = || kind.state.read().pinned.iter().map(|(at, _)| *at).collect::<Vec<_>>();
+    let pinned = || kind.state.read().pinned.iter().map(|pinned| pinned.revision).collect::<Vec<_>>();
     assert_eq!(pinned(), [10, 11, 13, 14], "for the next pages");
     assert_eq!(at(13), ["a/x@11", "a/y@12"]);
-    kind.state.write().pin(13, &Objects::new());
-    kind.state.write().pin(9, &Objects::new());
+    kind.pin(&Snapshot { objects: Objects::new(), revision: 13 });
     assert_eq!(pinned(), [10, 11, 13, 14]);
     assert_eq!(at(13), ["a/x@11", "a/y@12"], "who comes second with the same state changes nothing");
 }
@@ -196,4 +195,34 @@ fn the_history_grows_for_a_watcher_in_this_process_up_to_a_limit() {
     write(HISTORY_FACTOR_MAX * HISTORY_EVENTS_MAX);
     assert!(local.read(1).is_err());
     assert_eq!(kind.state.read().history.len(), HISTORY_EVENTS_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_events_and_states_expire_except_the_last() {
+    let (cache, kind) = cache();
+    let cache = Arc::new(cache);
+    let expiring = expiry::run(cache.clone(), 0, Default::default());
+    let sleep_s = |seconds| tokio::time::sleep(std::time::Duration::from_secs(seconds));
+    let changes = async {
+        let mut of_node = kind.watch_from(10).unwrap();
+        of_node.follow_node("other");
+        sleep_s(1).await;
+        (11..=1010).for_each(|revision| put(&cache, &kind, "a/x", revision));
+        cache.snapshot_at(&kind, 500).unwrap();
+        of_node.changed.mark_unchanged();
+        sleep_s(75).await;
+        assert!(kind.watch_from(10).is_ok());
+        cache.snapshot_at(&kind, 600).unwrap();
+        assert!(of_node.changed.has_changed().unwrap(), "the watch of a node would fall out of the history");
+        sleep_s(15).await;
+        let oldest = 1010 - expiry::EVENTS_MIN as i64;
+        assert_eq!(kind.watch_from(10).err(), Some(TooOld { wanted: 10, oldest }));
+        assert_eq!(kind.watch_from(oldest).unwrap().read(1000).unwrap().len(), expiry::EVENTS_MIN);
+        assert_eq!([500, 600].map(|revision| cache.snapshot_at(&kind, revision).is_ok()), [false, true]);
+    };
+    tokio::select! {
+        biased;
+        () = expiring => unreachable!("it ends only at a shutdown"),
+        () = changes => {}
+    }
 }
