@@ -34,14 +34,16 @@ impl<'a> Strategy<'a> for IPAddressStrategy {
         address.spec().parent_ref().require_unchanged(old.spec().parent_ref());
     }
 
-    fn cells(address: IPAddress<'_>, _now: Now) -> Vec<Value> {
+    fn cells(address: IPAddress<'_>, now: Now) -> Vec<Value> {
         let parent = address.spec().parent_ref();
         let joined = |parts: &[&str], separator: &str| {
             parts.iter().copied().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(separator)
         };
         let resource = joined(&[parent.resource(), parent.group()], ".").to_lowercase();
         let path = joined(&[&resource, parent.namespace(), parent.name()], "/");
-        cells![address.metadata().name(), if parent.is_set() { path.as_str() } else { "<none>" }]
+        let parent = if parent.is_set() { path.as_str() } else { "<none>" };
+        // As upstream, the row ends with the age, although the table has no column for it.
+        cells![address.metadata().name(), parent, now.age(address)]
     }
 }
 
