@@ -10,6 +10,7 @@ mod live;
 mod membership;
 mod settings;
 mod usable;
+mod workers;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use tracing::info;
 pub(crate) use self::certificates::{issue_admin, write_kubeconfig};
 pub(crate) use self::live::{Live, RELOAD_TIME};
 pub(crate) use self::settings::{Plan, local_store};
+use self::workers::Workers;
 use crate::cli::MemberProcess;
 use crate::config_file::Parts;
 use crate::machines::changes::Changes;
@@ -35,10 +37,9 @@ use crate::signals;
 /// A member prints a line with this prefix when it is ready.
 pub(crate) const READY_PREFIX: &str = "ready ";
 
-/// Of a member, besides those of its store. More bring little, and each one holds memory.
+/// Of the API server, and again of its clients in the process. More bring little, and each one holds memory.
 const THREADS_MAX: usize = 4;
 
-/// Scheduler and controllers must not hold up clients, nor each other.
 pub(crate) fn runtime() -> tokio::runtime::Builder {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let mut builder = apiserver::command::runtime();
@@ -101,6 +102,7 @@ pub(crate) struct Running {
     /// Cancelled to stop the API server, after the scheduler and the controllers have ended.
     serving: CancellationToken,
     api_ended: oneshot::Receiver<Result<()>>,
+    workers: Workers,
 }
 
 impl Running {
@@ -125,6 +127,7 @@ impl Running {
         let StoreThread { started: store_started, ended: store_ended } =
             start_store(&plan, plan.store_config(&certificates)?, shutdown.clone(), ended.clone())?;
         let controllers = live::controllers(&plan, pki)?;
+        let workers = Workers::start().context("cannot start the threads of the controllers")?;
         let serving = CancellationToken::new();
         let config = plan.apiserver_config(pki, &certificates, log_dir)?;
         let tls = apiserver::server_config(&config).context("cannot use the API server's certificate")?;
@@ -183,11 +186,12 @@ impl Running {
         let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
         let set_up = ended.run_until_cancelled(plan.rehearsal.set_up(&admin, plan.simulated_nodes)).await;
         let (mut clients, parts) = (tokio::task::JoinSet::new(), ended.child_token());
-        start_scheduler(&live, &api, &parts, &ended, &mut clients);
-        start_controllers(&live, &api, &parts, &ended, &mut clients);
+        clients.spawn_on(follow_scheduler(&live, &api, &parts, &ended), &workers.handle);
+        clients.spawn_on(follow_controllers(&live, &api, &parts, &ended), &workers.handle);
         clients.spawn(certificates::renew(live.plan.subscribe(), pki.clone(), parts));
         unless_started.disarm();
-        let running = Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended };
+        let running =
+            Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended, workers };
         let usable = async {
             set_up.transpose()?;
             if !rejoins {
@@ -229,6 +233,7 @@ impl Running {
         });
         self.shutdown.cancel();
         let store = self.store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")));
+        self.workers.stop().await;
         first_failure.and(store)
     }
 }
@@ -317,13 +322,12 @@ pub(crate) fn local_client(api: &apiserver::ApiServer, user: &str, groups: &[&st
     Client::new(Transport::local(api.local(identity)), agent).without_warnings()
 }
 
-fn start_scheduler(
+fn follow_scheduler(
     live: &Live,
     api: &apiserver::ApiServer,
     parts: &CancellationToken,
     ended: &CancellationToken,
-    tasks: &mut tokio::task::JoinSet<Result<()>>,
-) {
+) -> impl Future<Output = Result<()>> + use<> {
     let client = local_client(api, "system:kube-scheduler", &[], "binnacle-scheduler");
     let scheduler = live::follow(live.plan.subscribe(), parts.clone(), move |plan, stop| {
         let config = scheduler::Config {
@@ -335,29 +339,28 @@ fn start_scheduler(
         scheduler::run(client.clone(), config, stop)
     });
     let ended = ended.clone();
-    tasks.spawn(async move {
+    async move {
         let _guard = ended.drop_guard();
         scheduler.await;
         Ok(())
-    });
+    }
 }
 
-fn start_controllers(
+fn follow_controllers(
     live: &Live,
     api: &apiserver::ApiServer,
     parts: &CancellationToken,
     ended: &CancellationToken,
-    tasks: &mut tokio::task::JoinSet<Result<()>>,
-) {
+) -> impl Future<Output = Result<()>> + use<> {
     let (api, nodes) = (api.clone(), live.plan().simulated_nodes);
     let run = move |config, stop| run_controllers(&api, config, Some(nodes), stop);
     let running = live::follow(live.controllers.subscribe(), parts.clone(), run);
     let ended = ended.clone();
-    tasks.spawn(async move {
+    async move {
         let _guard = ended.drop_guard();
         running.await;
         Ok(())
-    });
+    }
 }
 
 /// Runs the controllers until `stop`, and with a number of `nodes` the simulated nodes.
