@@ -12,6 +12,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::json;
 
+use crate::body::json_text;
 use crate::client::{Call, Client, JSON};
 use crate::watch::WatchStream;
 use crate::{Error, Value};
@@ -266,7 +267,7 @@ impl Api {
             }
             _ => Vec::new(),
         };
-        let body = Some((media_type, Bytes::from(body.to_string())));
+        let body = Some((media_type, json_text(body)));
         self.client.json(self.call(Method::PATCH, Some(name), subresource, &query, body)?).await
     }
 
@@ -390,7 +391,7 @@ impl DeleteOptions {
 }
 
 fn json_body(object: &Value) -> Option<(&'static str, Bytes)> {
-    Some(("application/json", Bytes::from(object.to_string())))
+    Some(("application/json", json_text(object)))
 }
 
 fn push_segment(path: &mut String, segment: &str, what: &str) -> Result<(), Error> {

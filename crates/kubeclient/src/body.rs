@@ -15,3 +15,11 @@ pub fn empty_body() -> Body {
 pub fn full_body(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
+
+/// `to_string` would pass each piece of the text through a formatter.
+pub(crate) fn json_text(value: &crate::Value) -> Bytes {
+    let mut text = Vec::with_capacity(1024);
+    // Cannot fail: a tree has only texts as keys.
+    let _ = serde_json::to_writer(&mut text, value);
+    text.into()
+}

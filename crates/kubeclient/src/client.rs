@@ -14,6 +14,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue, RETRY_AFTER, USER_AGENT, W
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 
+use crate::body::json_text;
 use crate::transport::Transport;
 use crate::{Body, BoxError, Error, Value, full_body};
 
@@ -88,7 +89,7 @@ impl Client {
 
     /// Sends JSON to any path and parses the JSON response.
     pub async fn request(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
-        let body = body.map(|value| (JSON, Bytes::from(value.to_string())));
+        let body = body.map(|value| (JSON, json_text(value)));
         self.json(Call { method, path: path.to_owned(), body, accept: JSON, minimal: false, brief: false })
             .await
     }
