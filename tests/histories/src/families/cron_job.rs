@@ -17,7 +17,13 @@ fn generate(scene: &mut Scene) {
     if run_kubelet(scene, &[Fate::Available]) {
         return;
     }
-    let Some(cron) = scene.get(KIND, NAME) else { return create(scene) };
+    let Some(cron) = scene.get(KIND, NAME) else {
+        // Upstream takes the Jobs of a deleted CronJob for those of the next one with its name.
+        return match scene.any("Job", |job| job["metadata"]["ownerReferences"].is_array()) {
+            Some(job) => toggle_hold(scene, "Job", &job),
+            None => create(scene),
+        };
+    };
     match scene.below(28) {
         // A restart would start the Job at once. Upstream fails when a time whose Job exists becomes due again.
         0..=9 if MANAGER.restarts.contains(&scene.number) => {}

@@ -104,7 +104,10 @@ fn generate(scene: &mut Scene) {
     let leaving = placed.iter().find(|pod| is_terminating(pod));
     let is_nominated = !Pod::of(pod).status().nominated_node_name().is_empty();
     match (scene.below(10), leaving) {
-        (0..=4, Some(leaving)) if is_nominated => scene.send([Request::removal("Pod", leaving)]),
+        (0..=4, Some(leaving)) if is_nominated => {
+            remove_overlooked(scene, leaving);
+            scene.send([Request::removal("Pod", leaving)]);
+        }
         (5..=7, _) if is_nominated && waiting.len() == 1 => pods::create_waiting(scene),
         (0..=6, _) if !pod["spec"]["schedulingGates"].is_null() => {
             scene.patch("Pod", name_of(pod), json!({"spec": {"schedulingGates": null}}));
@@ -125,10 +128,23 @@ fn generate(scene: &mut Scene) {
 /// Whether a pod is retried for ever, or whether kube-scheduler may overlook a change that helps it: it judges changes
 /// of other pods without the labels of their namespaces, and by all terms of an anti-affinity at once.
 fn is_hopeless(pod: &Value) -> bool {
-    let affinity = Pod::of(pod).spec().affinity();
     name_of(pod).ends_with(REFUSED)
-        || affinity.json().to_string().contains("namespaceSelector")
-        || affinity.pod_anti_affinity().required_during_scheduling_ignored_during_execution().len() > 1
+        || Pod::of(pod).spec().affinity().json().to_string().contains("namespaceSelector")
+        || has_several_anti_terms(pod)
+}
+
+fn has_several_anti_terms(pod: &Value) -> bool {
+    let terms = Pod::of(pod).spec().affinity().pod_anti_affinity();
+    terms.required_during_scheduling_ignored_during_execution().len() > 1
+}
+
+/// Call this before a placed pod ends. Only ours tries the pods again that it has kept away by one of several terms.
+fn remove_overlooked(scene: &mut Scene, ending: &Value) {
+    if has_several_anti_terms(ending) {
+        let pods = scene.all("Pod");
+        scene.send(pods.iter().filter(|pod| !is_placed(pod)).map(|pod| Request::removal("Pod", pod)));
+        scene.then();
+    }
 }
 
 fn create_cluster(scene: &mut Scene) {
@@ -162,6 +178,7 @@ fn change(scene: &mut Scene, placed: &[Value]) {
         return nodes::change(scene);
     }
     let pod = scene.pick(placed);
+    remove_overlooked(scene, &pod);
     let request =
         |verb, body| Request::new(verb, "Pod", name_of(&pod), body).within(meta::of(&pod).namespace());
     let status = |status| request(Verb::MergePatch, json!({"status": status})).to("status");
