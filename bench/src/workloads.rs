@@ -21,6 +21,8 @@ use crate::report::machine_lines;
 use crate::store::Subject;
 
 const REST: Duration = Duration::from_secs(20);
+/// Longer than the API server keeps old events.
+const LAST_REST: Duration = Duration::from_secs(95);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Kubernetes' programs get no port of their own and no limit of requests.
 const UNLIMITED: [&str; 4] =
@@ -194,7 +196,8 @@ impl Run {
         let store = self.plane.store_client()?;
         let compaction = async {
             compact(store).await?;
-            rest().await
+            tokio::time::sleep(LAST_REST).await;
+            Ok(0)
         };
         self.phase("compaction and rest", compaction).await?;
         if options.crds > 0 {
