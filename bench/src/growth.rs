@@ -20,6 +20,7 @@ use crate::cluster::{Cluster, System};
 use crate::load;
 use crate::plot::{self, Line, Panel};
 use crate::report;
+use crate::requests::incompressible;
 use crate::store::Stores;
 use crate::table::Table;
 use crate::watches::{Watches, of_key};
@@ -189,7 +190,7 @@ async fn measure(
 ) -> anyhow::Result<Costs> {
     let is = |wanted| dimension == wanted;
     let members = if is(Dimension::Members) { size as usize } else { 1 };
-    let value = vec![b'v'; if is(Dimension::ValueSize) { size as usize } else { VALUE_SIZE_BYTES }];
+    let value = incompressible(if is(Dimension::ValueSize) { size as usize } else { VALUE_SIZE_BYTES });
     let operations = options.operations.min(WRITTEN_SIZE_BYTES_MAX / value.len() as u64).max(CLIENTS);
     let keys = if is(Dimension::Keys) { size } else { KEYS.min(operations) };
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the same seed gives the same keys. Not here: sending them (generator.rs).
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -105,7 +106,13 @@ pub(crate) fn key(number: u64) -> Bytes {
     Bytes::from(format!("{number:08}"))
 }
 
-static VALUES: [u8; 1 << 16] = [b'v'; 1 << 16];
+static VALUES: LazyLock<Vec<u8>> = LazyLock::new(|| incompressible(1 << 16));
+
+/// A value of equal bytes would flatter a store that compresses.
+pub(crate) fn incompressible(size_bytes: usize) -> Vec<u8> {
+    let mut random = Random::new(0, 0);
+    (0..size_bytes).map(|_| random.below(256) as u8).collect()
+}
 
 fn value() -> Bytes {
     Bytes::from_static(&VALUES[..VALUE_SIZE_BYTES])
