@@ -93,8 +93,7 @@ impl Workloads {
     pub(crate) fn default_selector(&self, pod: &Pod) -> Option<LabelSelector> {
         let services = self.of_kind(WorkloadKind::Service, &pod.namespace);
         let services = services.filter(|selector| selects(selector, &pod.labels));
-        let mut all = LabelSelector::everything();
-        services.flat_map(LabelSelector::requirements).for_each(|requirement| all.push(requirement.clone()));
+        let mut required: Vec<_> = services.flat_map(LabelSelector::requirements).collect();
         if let Some(owner) = meta::of(&pod.object).controller() {
             let kind = match (owner.api_version, owner.kind) {
                 ("v1", "ReplicationController") => Some(WorkloadKind::ReplicationController),
@@ -104,9 +103,16 @@ impl Workloads {
             };
             let controller = kind
                 .and_then(|kind| self.selectors.get(&(kind, pod.namespace.clone(), owner.name.to_owned())));
-            let requirements = controller.into_iter().flat_map(LabelSelector::requirements);
-            requirements.for_each(|requirement| all.push(requirement.clone()));
+            for requirement in controller.into_iter().flat_map(LabelSelector::requirements) {
+                // Upstream merges this kind's labels into those of the Services.
+                if kind == Some(WorkloadKind::ReplicationController) {
+                    required.retain(|known| known.key() != requirement.key());
+                }
+                required.push(requirement);
+            }
         }
+        let mut all = LabelSelector::everything();
+        required.into_iter().for_each(|requirement| all.push(requirement.clone()));
         (!all.is_empty()).then_some(all)
     }
 
