@@ -235,7 +235,9 @@ impl Queue {
         now_ms: u64,
     ) -> u32 {
         let Some(item) = self.finish(&task) else { return 0 };
-        let doubled = BACKOFF_MS.saturating_mul(1 << item.failures.min(20));
+        // The next plan reports a refusal. That must not wait as long as the conflicts before it have.
+        let is_new_refusal = !failure.conflict && item.failure.as_ref().is_some_and(|last| last.conflict);
+        let doubled = BACKOFF_MS << if is_new_refusal { 0 } else { item.failures.min(20) };
         item.failures += 1;
         item.failure = Some(failure);
         item.waits = waits;
