@@ -163,7 +163,8 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let state = SetState::new(Identity { set, cache }, &revisions, &pods, now);
     let (current, update) = (state.current.meta().name(), revisions.latest.meta().name());
     let census = Census { set, pods: &pods, current, update, now };
-    if !set.is_terminating() && state.add_replicas(context, &mut plan) && state.scale_down(&mut plan) {
+    let has_replicas = !set.is_terminating() && state.add_replicas(context, &mut plan);
+    if has_replicas && state.scale_down(&mut plan) {
         let replaced = state.outdated_pods();
         plan.actions.extend(replaced.iter().map(|pod| state.delete(*pod)));
         // The pod may be gone at once, and its successor gets its revision by this count.
@@ -173,6 +174,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         {
             plan.set_status(set, census.status_after_deletion());
         }
+    } else if has_replicas && !plan.is_idle() && context.failure.is_none() {
+        // As upstream, the status counts a superfluous pod also if that is gone at once.
+        plan.set_status(set, census.status());
     }
     let cleans_up = plan.is_idle() || context.failure.is_some();
     plan.set_status_if_idle_or_refused(context.failure, set, || census.status());

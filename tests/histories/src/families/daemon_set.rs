@@ -100,7 +100,9 @@ fn roll_slowly(scene: &mut Scene, set: &Value) {
     let counts = ["desiredNumberScheduled", "numberAvailable", "updatedNumberScheduled"];
     let is_healthy = counts.iter().all(|count| status[count] == pods.len()) && pods.iter().all(is_active);
     let is_held = pods.iter().any(|pod| !pod["metadata"]["finalizers"].is_null());
-    if pods.len() < 2 || !is_healthy || is_held || is_refusing(scene) || is_terminating(set) {
+    // Otherwise the order of the nodes decides which revision is deleted first.
+    let is_mixed = pods.iter().any(|pod| meta::of(pod).label(HASH) != meta::of(&pods[0]).label(HASH));
+    if pods.len() < 2 || !is_healthy || is_held || is_mixed || is_refusing(scene) || is_terminating(set) {
         return;
     }
     let limit = scene.one_of(json!([1, "34%"]));

@@ -108,7 +108,11 @@ fn own(scene: &mut Scene, kind: &str, dependents: &[(&String, &[&String])], bloc
 /// Gives each dependent a reference with a wrong field. All may have the same uid, which no object has.
 fn misname_owner(scene: &mut Scene, kind: &str, owner: &str, dependents: &[&String]) {
     let absent = scene.chance(50).then(|| format!("{}-absent{}", scene.namespace, scene.number));
-    for dependent in dependents {
+    for (number, dependent) in dependents.iter().enumerate() {
+        // Upstream can overlook a dependent that arrives while it looks for an owner with the same uid.
+        if number > 0 && absent.is_some() {
+            scene.then();
+        }
         let faults = [
             ("name", "other"),
             ("name", "third"),

@@ -45,7 +45,7 @@ fn generate(scene: &mut Scene) {
             scene.undetermined("Namespace");
             return scene.create("Namespace", &late, json!({}));
         }
-        6 => return scene.delete("Namespace", &late, "Background"),
+        6 => scene.delete("Namespace", &late, "Background"),
         _ if is_refusing(scene) => {
             return scene.patch("Namespace", &namespace, json!({"metadata": {"labels": null}}));
         }

@@ -161,6 +161,12 @@ fn lose_nodes(scene: &mut Scene, anchor: &str, a: &str, b: &str) {
     if is_deleted {
         scene.delete("Node", b, "Background");
     } else {
+        // Whether the garbage collector of pods is faster than a short toleration depends on its period.
+        let is_brief =
+            |pod: &&Value| pod["spec"]["tolerations"].to_string().contains("\"tolerationSeconds\":1}");
+        let pods = scene.all("Pod");
+        let on_b = pods.iter().filter(|pod| pod["spec"]["nodeName"] == b);
+        scene.send(on_b.filter(is_brief).map(|pod| Request::removal("Pod", pod)));
         let taint = json!({"key": "node.kubernetes.io/out-of-service", "effect": "NoSchedule"});
         scene.patch("Node", b, json!({"spec": {"taints": [taint]}}));
         set_condition(scene, b, "Ready", "False");

@@ -120,6 +120,15 @@ fn delete_set(scene: &mut Scene, set: &Value) {
     match policy {
         // Upstream creates the revisions again while the garbage collector deletes them.
         "Foreground" => scene.undetermined_from_now_on("ControllerRevision"),
+        // The next set would race the garbage collector for the claim of a pod that is ending.
+        "Orphan"
+            if scene
+                .all(CLAIM)
+                .iter()
+                .any(|claim| claim["metadata"]["ownerReferences"][0]["kind"] == "Pod") =>
+        {
+            return;
+        }
         // The last status of a set that orphans depends on whether its pods or its revisions go first.
         "Background" if scene.chance(50) => toggle_hold(scene, KIND, set),
         _ => {}

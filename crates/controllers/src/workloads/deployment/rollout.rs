@@ -97,7 +97,7 @@ pub(super) fn shrink(rollout: &Rollout<'_>, current: ReplicaSet<'_>) -> Vec<Acti
     let mut spare = old.iter().copied().chain([current]).map(available).sum::<i64>() - available_min;
     let mut left = removable;
     for (set, size) in old.iter().zip(&mut sizes) {
-        if left > 0 && available(*set) > *size {
+        if left > 0 && set.status().available_replicas() > *size {
             spare = 0; // it has not deleted the pods of the last step
             break;
         }
