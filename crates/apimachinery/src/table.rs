@@ -99,4 +99,4 @@ pub fn partial_metadata(object: &Value, version: &str) -> Value {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -411,6 +411,6 @@ proptest::proptest! {
     fn no_tree_breaks_a_table(object in tree(), index in 0..1000_usize) {
         let resources = crate::kinds::resources();
         let resource = &resources[index % resources.len()];
-        assert_eq!(crate::table::cells(resource, &object, 0).len(), crate::table::columns(resource).len());
+        assert_eq!(crate::table::cells(resource, &object, 0).len(), crate::table::tests::row_length(resource));
     }
 }

@@ -28,12 +28,17 @@ fn pod(object: Value) -> String {
     line("", "v1", "pods", object).split(" | ").skip(1).take(3).collect::<Vec<_>>().join(" ")
 }
 
+/// One cell per column. As upstream, the row of an IPAddress also has its age, for which there is no column.
+pub(crate) fn row_length(resource: &Resource) -> usize {
+    columns(resource).len() + usize::from(resource.plural == "ipaddresses")
+}
+
 #[test]
 fn every_printer_has_one_cell_per_column_for_any_object() {
     for resource in kinds::resources() {
         let names: Vec<&str> = columns(resource).iter().map(|column| column.name).collect();
         for object in [json!({}), json!({"spec": [], "status": "x", "metadata": null}), json!(null)] {
-            assert_eq!(cells(resource, &object, 0).len(), names.len(), "{} {names:?}", resource.plural);
+            assert_eq!(cells(resource, &object, 0).len(), row_length(resource), "{}", resource.plural);
         }
         assert!(names.contains(&"Name"), "{}", resource.plural);
     }
