@@ -71,7 +71,9 @@ fn generate(scene: &mut Scene) {
         28 => {
             let writes =
                 ["CREATE.pods", "DELETE.pods", "CREATE.persistentvolumeclaims", "UPDATE.statefulsets.status"];
-            toggle_refusal(scene, &writes);
+            // Without `rollingUpdate`, upstream replaces a pod for ever while it cannot count it in the status.
+            let has_partition = set["spec"]["updateStrategy"]["rollingUpdate"].is_object();
+            toggle_refusal(scene, if has_partition { &writes } else { &writes[..3] });
             if !foreign.is_empty() && !is_refusing(scene) {
                 then_poke(scene);
             }
@@ -140,7 +142,7 @@ fn strategy(scene: &mut Scene) -> Value {
     let partition = scene.pick(&[0, 0, 1, 2, 5]);
     match scene.below(6) {
         0 => json!({"type": "OnDelete", "rollingUpdate": null}),
-        1 => json!({"type": "RollingUpdate", "rollingUpdate": null}),
+        1 if !is_refusing(scene) => json!({"type": "RollingUpdate", "rollingUpdate": null}),
         _ => json!({"type": "RollingUpdate", "rollingUpdate": {"partition": partition}}),
     }
 }
