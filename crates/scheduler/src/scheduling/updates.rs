@@ -117,9 +117,13 @@ impl Scheduling {
 
     /// A node may have gained free resources: retries the waiting pods that fit on it.
     fn resources_freed(&mut self, pod: &Pod, node: Option<NodeId>) {
-        let Some(node) = node.map(|id| self.cluster.node_by_id(id)).filter(|node| node.exists) else {
-            return;
-        };
+        let Some(node) = node.map(|id| self.cluster.node_by_id(id)) else { return };
+        if !node.exists {
+            // A pod that has waited for room there must look elsewhere.
+            let has_waited =
+                |waiting: &Pod| !pod.node_name.is_empty() && waiting.nominated_node == pod.node_name;
+            return self.queue.wake(self.now_ms(), |waiting, _| has_waited(waiting));
+        }
         let event = Event::PodRemoved { pod, node };
         wake(&mut self.queue, &self.profiles, elapsed_ms(self.started), &event);
     }
