@@ -88,7 +88,10 @@ pub(super) fn sync<'a, O: Revisioned<'a>>(
     let templates: Vec<Value> = all.iter().map(|&revision| template(revision)).collect();
     let next = all.last().map_or(0, |last| last.revision()) + 1;
     if let Some(position) = find_template(&templates, owner.template().json(), Quantities::ByText) {
-        if position + 1 == all.len() {
+        // Two revisions can have one number after an adoption. Only a DaemonSet's controller breaks such a tie.
+        let before = position.checked_sub(1).map_or(0, |before| all[before].revision());
+        let is_tied = O::KIND == Kind::DaemonSet && all[position].revision() <= before;
+        if position + 1 == all.len() && !is_tied {
             return Ok(Revisions { latest: all[position], all });
         }
         let mut again = all[position].to_json();

@@ -27,18 +27,30 @@ impl Backoffs {
                 self.0.remove(job.latest.meta().uid());
             } else if job.old.is_none() {
                 // After a restart, its pods may have been listed first.
-                let mut pods: Vec<Pod<'_>> = cache.dependents(job.latest.meta()).collect();
-                pods.sort_by_cached_key(|pod| ended_s(*pod));
-                pods.into_iter().for_each(|pod| self.count(job.latest, pod));
+                self.count_anew(cache, job.latest);
             }
         }
         let Some((old, pod)) = change.of::<Pod>().and_then(|pod| Some((pod.old, pod.new?))) else { return };
         let Some(owner) = pod.meta().controller() else { return };
         let job = cache.get::<Job>(pod.meta().namespace(), owner.name);
         let Some(job) = job.filter(|job| job.meta().uid() == owner.uid && !has_ended(*job)) else { return };
-        if !old.is_some_and(|old| is_tracked(old) && (has_succeeded(old) || has_failed(job, old))) {
+        if old.is_some_and(|old| is_tracked(old) && (has_succeeded(old) || has_failed(job, old))) {
+            return;
+        }
+        if has_succeeded(pod) && is_tracked(pod) && counts(job, pod) && self.0.contains_key(owner.uid) {
+            // A success that is reported late does not end the pause of a later failure that still waits to be counted.
+            self.count_anew(cache, job);
+        } else {
             self.count(job, pod);
         }
+    }
+
+    /// Counts the pods that the job still tracks, in the order of their ends.
+    fn count_anew(&mut self, cache: &Cache, job: Job<'_>) {
+        self.0.remove(job.meta().uid());
+        let mut pods: Vec<Pod<'_>> = cache.dependents(job.meta()).filter(|pod| is_tracked(*pod)).collect();
+        pods.sort_by_cached_key(|pod| (ended_s(*pod), has_succeeded(*pod)));
+        pods.into_iter().for_each(|pod| self.count(job, pod));
     }
 
     fn count(&mut self, job: Job<'_>, pod: Pod<'_>) {
