@@ -54,7 +54,7 @@ pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(workloads::cron_job::CronJobController::default()),
         Box::new(workloads::daemon_set::DaemonSetController::default()),
         Box::new(workloads::deployment::CONTROLLER),
-        Box::new(workloads::disruption::CONTROLLER),
+        Box::new(workloads::disruption::DisruptionController),
         Box::new(workloads::horizontal_pod_autoscaler::HorizontalController::default()),
         Box::new(workloads::job::JobController::default()),
         Box::new(workloads::replica_set::REPLICA_SETS),

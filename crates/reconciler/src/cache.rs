@@ -18,13 +18,14 @@ use apimachinery::selector::{LabelSelector, Operator};
 use apimachinery::views::View;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use apimachinery::views::discoveryv1::EndpointSlice;
+use apimachinery::views::policyv1::PodDisruptionBudget;
 use apimachinery::views::storagev1::VolumeAttachment;
 use kubeclient::{ObjectText, Served};
 
 use self::summary::Facts;
 use self::terms::{
-    FINISHED, SELECTOR_PREFIX, ZONE_PREFIX, claim_term, handle_term, label_term, orphan_term, owner_term,
-    selector_term, terms,
+    FINISHED, SELECTOR_PREFIX, ZONE_PREFIX, any_labels_term, claim_term, devices_term, handle_term,
+    label_term, orphan_term, owner_term, selector_term, template_term, terms,
 };
 use crate::kinds::{self, Kind};
 use crate::object::{Key, Object};
@@ -335,6 +336,16 @@ impl Cache {
         self.indexed(&claim_term(&claim.namespace, &claim.name))
     }
 
+    /// Pods that use this ResourceClaim.
+    pub fn pods_with_devices<'a>(&'a self, claim: &Key) -> impl Iterator<Item = Pod<'a>> + use<'a> {
+        self.indexed(&devices_term(&claim.namespace, &claim.name))
+    }
+
+    /// Pods that name this ResourceClaimTemplate.
+    pub fn pods_with_template<'a>(&'a self, template: &Key) -> impl Iterator<Item = Pod<'a>> + use<'a> {
+        self.indexed(&template_term(&template.namespace, &template.name))
+    }
+
     pub fn pods_on(&self, node: &str) -> impl Iterator<Item = Pod<'_>> {
         self.indexed(&format!("node/{node}"))
     }
@@ -406,21 +417,19 @@ impl Cache {
 
     /// Services that have a selector, which matches this pod. Decodes none.
     pub fn services_selecting(&self, pod: Meta<'_>) -> impl Iterator<Item = &Key> {
-        let store = self.store(Kind::Service);
-        let mut matches = BTreeMap::<&Key, usize>::new();
-        for (key, value) in pod.labels() {
-            let services = store.index.get(selector_term(pod.namespace(), key, value).as_str());
-            services.into_iter().flatten().for_each(|service| *matches.entry(service).or_default() += 1);
-        }
-        let size = |service: &Key| {
-            let terms =
-                store.entry(&service.namespace, &service.name).into_iter().flat_map(|entry| &entry.terms);
-            terms.filter(|term| term.starts_with(SELECTOR_PREFIX)).count()
+        self.store(Kind::Service).selecting(pod)
+    }
+
+    /// Disruption budgets whose selector matches this pod, by name.
+    pub fn budgets_selecting<'a>(&'a self, pod: &Value) -> Vec<PodDisruptionBudget<'a>> {
+        let store = self.store(Kind::PodDisruptionBudget);
+        let keys = store.selecting(meta::of(pod));
+        let budgets = keys.filter_map(|key| self.get::<PodDisruptionBudget>(&key.namespace, &key.name));
+        let matches = |budget: &PodDisruptionBudget<'_>| {
+            LabelSelector::from_value(Some(budget.spec().selector().json()))
+                .is_ok_and(|selector| selector.matches_object(pod))
         };
-        matches
-            .into_iter()
-            .filter(move |(service, count)| size(service) == *count)
-            .map(|(service, _)| service)
+        budgets.filter(matches).collect()
     }
 
     /// Does not decode the node.
@@ -454,6 +463,23 @@ impl Store {
     fn indexed<'a>(&'a self, term: &str) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let keys = self.index.get(term).into_iter().flatten();
         keys.filter_map(|key| self.entry(&key.namespace, &key.name))
+    }
+
+    /// Objects whose selector requires no value of a label that the pod lacks.
+    fn selecting<'a>(&'a self, pod: Meta<'_>) -> impl Iterator<Item = &'a Key> + use<'a> {
+        let mut matches = BTreeMap::<&Key, usize>::new();
+        if self.objects.contains_key(pod.namespace()) {
+            let terms = pod.labels().map(|(key, value)| selector_term(pod.namespace(), key, value));
+            for term in terms.chain([any_labels_term(pod.namespace())]) {
+                let keys = self.index.get(term.as_str()).into_iter().flatten();
+                keys.for_each(|key| *matches.entry(key).or_default() += 1);
+            }
+        }
+        let size = |key: &Key| {
+            let terms = self.entry(&key.namespace, &key.name).into_iter().flat_map(|entry| &entry.terms);
+            terms.filter(|term| term.starts_with(SELECTOR_PREFIX)).count()
+        };
+        matches.into_iter().filter(move |(key, count)| size(key) == *count).map(|(key, _)| key)
     }
 
     fn count(&self, term: &str) -> usize {
@@ -584,6 +610,28 @@ mod tests {
         }
         assert_eq!(cache.trees_bytes(), 0);
         assert_eq!(names(cache.orphans_matching("d", &LabelSelector::parse("tier=1").unwrap())), "a");
+    }
+
+    #[test]
+    fn a_pod_finds_its_budgets_and_decodes_no_others() {
+        let mut cache = Cache::default();
+        let requires = |operator: &str| json!([{"key": "app", "operator": operator}]);
+        for (name, selector) in [
+            ("all", json!({})),
+            ("expression", json!({"matchExpressions": requires("Exists")})),
+            ("half", json!({"matchLabels": {"app": "web"}, "matchExpressions": requires("DoesNotExist")})),
+            ("label", json!({"matchLabels": {"app": "web"}})),
+            ("null", Value::Null),
+            ("other", json!({"matchLabels": {"app": "db"}})),
+        ] {
+            let budget =
+                json!({"metadata": {"name": name, "namespace": "d"}, "spec": {"selector": selector}});
+            cache.apply(Kind::PodDisruptionBudget, ObjectText::of(&Arc::new(budget)), 0);
+        }
+        let found = cache.budgets_selecting(&pod("a", "", "web", "", 1).tree());
+        let found: Vec<&str> = found.iter().map(|budget| budget.meta().name()).collect();
+        assert_eq!(found, ["all", "expression", "label"]);
+        assert!(cache.store(Kind::PodDisruptionBudget).entry("d", "other").unwrap().tree.get().is_none());
     }
 
     #[test]

@@ -34,7 +34,14 @@ pub trait Controller: Send + Sync {
         false
     }
 
-    /// Whether it needs `observe` and `take_keys`. The engine then watches the metadata of all served resources.
+    /// Whether its plans follow a period, and not the changes of the many objects that they read. Other such plans
+    /// share a budget of reads.
+    fn is_periodic(&self) -> bool {
+        false
+    }
+
+    /// Whether it needs `observe`, `take_keys` or [`Cache::served`]. The engine then watches the metadata of all served
+    /// resources.
     fn watches_all_resources(&self) -> bool {
         false
     }

@@ -254,7 +254,9 @@ impl Engine {
             let context = Context { cache, now, failure: failure.as_ref() };
             let reads_before = cache.reads();
             let plan = catch_panic(|| controllers[task.controller].plan(&context, &task.key));
-            self.queue.planned(&task, cache.reads().wrapping_sub(reads_before), now.ms);
+            if !controllers[task.controller].is_periodic() {
+                self.queue.planned(&task, cache.reads().wrapping_sub(reads_before), now.ms);
+            }
             let plan = match plan {
                 Ok(plan) => plan,
                 Err(failure) => {

@@ -20,12 +20,18 @@ pub trait PodState: Copy {
     fn ready_changed_s(self) -> Option<i64>;
 }
 
-pub trait PodExt: Copy {
+pub trait PodExt<'a>: Copy {
     /// The pod needs its volumes no more: it is finished, or is being deleted and has no running container.
     fn has_stopped(self) -> bool;
 
     /// Names of the PersistentVolumeClaims that the pod uses.
     fn claims(self) -> impl Iterator<Item = String>;
+
+    /// Names of the ResourceClaims that the pod names, or that were made for it.
+    fn resource_claims(self) -> impl Iterator<Item = &'a str>;
+
+    /// The name of the ResourceClaim that was made from a template for this entry of `spec.resourceClaims`.
+    fn generated_claim(self, entry: &str) -> Option<&'a str>;
 }
 
 impl PodState for Pod<'_> {
@@ -46,7 +52,7 @@ impl PodState for Pod<'_> {
     }
 }
 
-impl PodExt for Pod<'_> {
+impl<'a> PodExt<'a> for Pod<'a> {
     fn has_stopped(self) -> bool {
         let status = self.status();
         let lists = [
@@ -69,5 +75,19 @@ impl PodExt for Pod<'_> {
                 named => Some(named.to_owned()),
             }
         })
+    }
+
+    fn resource_claims(self) -> impl Iterator<Item = &'a str> {
+        let listed = self.spec().resource_claims().iter().filter_map(move |claim| {
+            let named = claim.resource_claim_name().filter(|name| !name.is_empty());
+            named.or_else(|| self.generated_claim(claim.name()))
+        });
+        let extended = self.status().extended_resource_claim_status().resource_claim_name();
+        listed.chain((!extended.is_empty()).then_some(extended))
+    }
+
+    fn generated_claim(self, entry: &str) -> Option<&'a str> {
+        let statuses = self.status().resource_claim_statuses();
+        statuses.iter().find(|status| status.name() == entry)?.resource_claim_name()
     }
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::views::corev1::{Pod, PodMut, PodResourceClaim, PodResourceClaimStatus};
+use apimachinery::views::corev1::{Pod, PodMut, PodResourceClaimStatus};
 use apimachinery::views::resourcev1::{
     ResourceClaim, ResourceClaimConsumerReference, ResourceClaimMut, ResourceClaimTemplate,
 };
@@ -44,9 +44,8 @@ fn claim_key(namespace: &str, name: &str) -> Key {
 fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
     let (name, namespace) = (change.meta().name(), change.meta().namespace());
     if let Some(Versions { latest: pod, .. }) = change.of::<Pod>() {
-        let names = claim_names(pod);
         if change.new.is_none() || is_over(pod) {
-            keys.extend(names.iter().map(|name| claim_key(namespace, name)));
+            keys.extend(pod.resource_claims().map(|name| claim_key(namespace, name)));
         }
         if !pod.spec().resource_claims().is_empty() {
             keys.push(pod.key());
@@ -58,41 +57,16 @@ fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         // Reserves claims for pods that were not placed by the scheduler.
         if claim.differs(|claim| claim.status().allocation().json()) && change.new.is_some() {
             let is_placed = |pod: &Pod<'_>| !pod.spec().node_name().is_empty();
-            let pods = cache.in_namespace::<Pod>(namespace).filter(is_placed);
-            let users = pods.filter(|pod| claim_names(*pod).iter().any(|claim| claim == name));
-            keys.extend(users.map(|pod| pod.key()));
+            keys.extend(cache.pods_with_devices(&change.key()).filter(is_placed).map(|pod| pod.key()));
         }
     } else {
-        let uses = |pod: &Pod<'_>| {
-            pod.spec()
-                .resource_claims()
-                .iter()
-                .any(|claim| claim.resource_claim_template_name().unwrap_or_default() == name)
-        };
-        keys.extend(cache.in_namespace::<Pod>(namespace).filter(uses).map(|pod| pod.key()));
+        keys.extend(cache.pods_with_template(&change.key()).map(|pod| pod.key()));
     }
 }
 
 /// Whether the pod will not run any more.
 fn is_over(pod: Pod<'_>) -> bool {
     pod.is_finished() || pod.is_terminating() && pod.spec().node_name().is_empty()
-}
-
-/// Names of the pod's existing claims.
-fn claim_names(pod: Pod<'_>) -> Vec<String> {
-    let claims = pod.spec().resource_claims().iter().filter_map(|claim| {
-        let named = claim.resource_claim_name().unwrap_or_default();
-        if named.is_empty() { generated_name(pod, claim).map(str::to_owned) } else { Some(named.to_owned()) }
-    });
-    let extended = pod.status().extended_resource_claim_status().resource_claim_name();
-    claims.chain((!extended.is_empty()).then(|| extended.to_owned())).collect()
-}
-
-/// The name in the pod's status for a claim from a template.
-fn generated_name<'a>(pod: Pod<'a>, claim: PodResourceClaim<'_>) -> Option<&'a str> {
-    let statuses = pod.status().resource_claim_statuses();
-    let status = statuses.iter().find(|status| status.name() == claim.name())?;
-    status.resource_claim_name()
 }
 
 fn is_reserved(claim: ResourceClaim<'_>, pod: Pod<'_>) -> bool {
@@ -113,7 +87,7 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
         let status = statuses.iter().position(|status| PodResourceClaimStatus::of(status).name() == name);
         let is_unneeded = status
             .is_some_and(|at| PodResourceClaimStatus::of(&statuses[at]).resource_claim_name().is_none());
-        let is_there = generated_name(pod, wanted).and_then(claim).is_some_and(&is_owner);
+        let is_there = pod.generated_claim(name).and_then(claim).is_some_and(&is_owner);
         if template.is_empty() || is_unneeded || is_there {
             continue;
         }
@@ -147,8 +121,7 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
     }
     // The scheduler reserves claims for the pods that it places.
     if !pod.spec().node_name().is_empty() && !pod.is_finished() {
-        let names = claim_names(pod);
-        for claim in names.iter().filter_map(|name| claim(name)) {
+        for claim in pod.resource_claims().filter_map(claim) {
             if claim.status().allocation().is_set() && !is_reserved(claim, pod) {
                 let user = json!({"resource": "pods", "name": &*key.name, "uid": pod.meta().uid()});
                 let mut reserved = claim.to_json();

@@ -6,10 +6,12 @@
 //! Not here: the usage of an object (apimachinery's `quota`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use apimachinery::amounts::Amounts;
-use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use apimachinery::kinds::Resource;
+use apimachinery::selector::LabelSelector;
+use apimachinery::views::corev1::{PersistentVolumeClaim, ResourceQuota, Service};
 use apimachinery::views::resourcev1::ResourceClaim;
 use apimachinery::{Value, kinds, meta, quota, time};
 use kubeclient::ApiResource;
@@ -25,7 +27,12 @@ const UNKNOWN_KIND_PAUSE_S: i64 = 5;
 pub(crate) struct ResourceQuotaController {
     /// Number of objects per namespace and `plural.group`.
     counts: BTreeMap<(String, String), i64>,
+    /// By quota, so that a recount decodes only the pods that have changed since the last one.
+    pods: Mutex<BTreeMap<Key, PodUsages>>,
 }
+
+/// What each pod uses of one quota, by the pod's name. Pods that use the same share it.
+type PodUsages = BTreeMap<Arc<str>, Arc<Amounts>>;
 
 impl Controller for ResourceQuotaController {
     fn name(&self) -> &'static str {
@@ -37,13 +44,24 @@ impl Controller for ResourceQuotaController {
     }
 
     fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        if change.kind == Kind::ResourceQuota {
-            keys.push(change.key());
+        let (key, known) = (change.key(), self.pods.get_mut().unwrap_or_else(PoisonError::into_inner));
+        if let Some(quota) = change.of::<ResourceQuota>() {
+            if quota.differs(|quota| quota.spec().json()) {
+                known.remove(&key);
+            }
+            keys.push(key);
+        } else if change.kind == Kind::Pod {
+            let from_namespace = known.range_mut(Key::new(&key.namespace, "")..);
+            for (_, pods) in from_namespace.take_while(|(quota, _)| quota.namespace == key.namespace) {
+                pods.remove(&key.name);
+            }
         }
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan(&self.counts, context, key)
+        let Some(found) = context.cache.get(&key.namespace, &key.name) else { return Plan::default() };
+        let mut pods = self.pods.lock().unwrap_or_else(PoisonError::into_inner);
+        plan(&self.counts, pods.entry(key.clone()).or_default(), context, found)
     }
 
     fn watches_all_resources(&self) -> bool {
@@ -101,35 +119,91 @@ fn qualified(group: &str, plural: &str) -> String {
     if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") }
 }
 
-/// Sets the usage of a kind for which more than the number of objects is counted.
-fn measure<'a, T: Object<'a>>(context: &Context<'a>, found: ResourceQuota<'_>, used: &mut Amounts) {
-    let row = T::KIND.resource();
+/// Sets the usage of a kind for which more than the number of objects is counted. `sum` adds up that of all objects.
+fn measure(kind: Kind, found: ResourceQuota<'_>, used: &mut Amounts, sum: impl FnOnce(&Meter) -> Amounts) {
+    let row = kind.resource();
     let Some(resource) = kinds::find(&row.group, &row.version, &row.plural) else { return };
     let names: Vec<&str> = found.spec().hard().keys().filter(|name| quota::counts(resource, name)).collect();
     if names.is_empty() {
         return;
     }
-    let (scopes, mut measured) = (quota::scopes(found.json()), Amounts::default());
-    for object in context.cache.in_namespace::<T>(found.meta().namespace()) {
-        if quota::is_in_scope(resource, &scopes, object.json()) {
-            measured.add(&quota::usage(resource, object.json(), context.now.wall_s));
-        }
-    }
+    let measured = sum(&Meter { resource, scopes: quota::scopes(found.json()) });
     for name in names {
         used.set(name, measured.get(name).unwrap_or_default());
     }
 }
 
-fn plan(counts: &BTreeMap<(String, String), i64>, context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
+/// Tells what an object of one kind uses of one quota.
+struct Meter {
+    resource: &'static Resource,
+    scopes: Vec<Value>,
+}
+
+impl Meter {
+    fn usage(&self, object: &Value, now: Now) -> Amounts {
+        match quota::is_in_scope(self.resource, &self.scopes, object) {
+            true => quota::usage(self.resource, object, now.wall_s),
+            false => Amounts::default(),
+        }
+    }
+}
+
+fn measure_all<'a, T: Object<'a>>(context: &Context<'a>, found: ResourceQuota<'_>, used: &mut Amounts) {
+    measure(T::KIND, found, used, |meter| {
+        let mut sum = Amounts::default();
+        let objects = context.cache.in_namespace::<T>(found.meta().namespace());
+        objects.for_each(|object| sum.add(&meter.usage(object.json(), context.now)));
+        sum
+    });
+}
+
+/// The plan gets a timer for terminating pods, which count no more when their deletion is overdue.
+fn sum_of_pods(
+    meter: &Meter,
+    known: &mut PodUsages,
+    context: &Context<'_>,
+    namespace: &str,
+    plan: &mut Plan,
+) -> Amounts {
+    let (mut sum, mut last) = (Amounts::default(), Arc::<Amounts>::default());
+    for summary in context.cache.summaries_matching(namespace, &LabelSelector::everything()) {
+        if summary.is_terminating() {
+            let pod = summary.decode_once();
+            sum.add(&meter.usage(&pod, context.now));
+            let meta = meta::of(&pod);
+            let deletion =
+                meta.deletion_timestamp().and_then(time::parse_s).zip(meta.deletion_grace_period_s());
+            if let Some((at_s, grace_s)) =
+                deletion.filter(|_| quota::holds_resources(&pod, context.now.wall_s))
+            {
+                plan.wake_in_s(at_s.saturating_add(grace_s).saturating_add(1) - context.now.wall_s);
+            }
+            continue;
+        }
+        let usage = known.entry(summary.key().name.clone()).or_insert_with(|| {
+            let usage = meter.usage(&summary.decode_once(), context.now);
+            if usage == *last { last.clone() } else { usage.into() }
+        });
+        sum.add(usage);
+        last = usage.clone();
+    }
+    sum
+}
+
+fn plan(
+    counts: &BTreeMap<(String, String), i64>,
+    pods: &mut PodUsages,
+    context: &Context<'_>,
+    found: ResourceQuota<'_>,
+) -> Plan {
+    let (cache, namespace) = (context.cache, found.meta().namespace());
     let mut plan = Plan::default();
-    let Some(found) = cache.get::<ResourceQuota>(&key.namespace, &key.name) else { return plan };
     let hard = found.spec().hard().json().as_object().cloned().unwrap_or_default();
     let mut used = Amounts::default();
-    measure::<Pod>(context, found, &mut used);
-    measure::<Service>(context, found, &mut used);
-    measure::<PersistentVolumeClaim>(context, found, &mut used);
-    measure::<ResourceClaim>(context, found, &mut used);
+    measure(Kind::Pod, found, &mut used, |meter| sum_of_pods(meter, pods, context, namespace, &mut plan));
+    measure_all::<Service>(context, found, &mut used);
+    measure_all::<PersistentVolumeClaim>(context, found, &mut used);
+    measure_all::<ResourceClaim>(context, found, &mut used);
     let known = Amounts::read(found.status().used().json());
     let others: Vec<&String> = hard.keys().filter(|name| used.get(name).is_none()).collect();
     for name in others {
@@ -138,21 +212,11 @@ fn plan(counts: &BTreeMap<(String, String), i64>, context: &Context<'_>, key: &K
         if served.is_empty()
             || served.iter().any(|row| row.group == group && row.plural == plural && row.namespaced)
         {
-            let counted = (key.namespace.to_string(), qualified(group, plural));
+            let counted = (namespace.to_owned(), qualified(group, plural));
             used.set_count(name, counts.get(&counted).copied().unwrap_or(0));
         } else {
             known.get(name).into_iter().for_each(|amount| used.set(name, amount));
             plan.wake_in_s(UNKNOWN_KIND_PAUSE_S);
-        }
-    }
-    // A pod whose deletion is overdue counts no more.
-    for pod in cache.in_namespace::<Pod>(&key.namespace) {
-        let deletion =
-            pod.meta().deletion_timestamp().and_then(time::parse_s).zip(pod.meta().deletion_grace_period_s());
-        if let Some((at_s, grace_s)) =
-            deletion.filter(|_| quota::holds_resources(pod.json(), context.now.wall_s))
-        {
-            plan.wake_in_s(at_s.saturating_add(grace_s).saturating_add(1) - context.now.wall_s);
         }
     }
     plan.set_status(found, json!({"hard": hard, "used": used.to_value()}));
@@ -183,5 +247,31 @@ mod tests {
         {
             assert_eq!(used[name], expected, "{name}: {used}");
         }
+    }
+
+    #[test]
+    fn a_recount_sees_changes_of_pods_that_it_has_counted() {
+        let mut cluster = TestCluster::new(1);
+        let hard = json!({"requests.cpu": "2"});
+        cluster
+            .create(Kind::ResourceQuota, json!({"metadata": {"name": "most"}, "spec": {"hard": hard}}))
+            .unwrap();
+        for name in ["a", "b", "c"] {
+            let container = json!({"name": "c", "image": "a", "resources": {"requests": {"cpu": "200m"}}});
+            cluster
+                .create(Kind::Pod, json!({"metadata": {"name": name}, "spec": {"containers": [container]}}))
+                .unwrap();
+        }
+        let used = |cluster: &mut TestCluster| {
+            cluster.wait_s(1);
+            cluster.get::<ResourceQuota>("most").status().used().json()["requests.cpu"].clone()
+        };
+        assert_eq!(used(&mut cluster), "600m");
+        cluster.change(Kind::Pod, "a", |pod| {
+            pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("1")
+        });
+        assert_eq!(used(&mut cluster), "1400m");
+        cluster.change(Kind::ResourceQuota, "most", |quota| quota["spec"]["scopes"] = json!(["Terminating"]));
+        assert_eq!(used(&mut cluster), "0");
     }
 }

@@ -6,18 +6,17 @@
 mod pod;
 mod scale;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::selector::LabelSelector;
 use apimachinery::views::appsv1::ReplicaSet;
 use apimachinery::views::corev1::Pod;
 use apimachinery::views::metav1::ConditionMut;
 use apimachinery::views::policyv1::{PodDisruptionBudget, PodDisruptionBudgetStatusMut};
 use apimachinery::{Value, meta};
-use reconciler::conditions;
 use reconciler::prelude::*;
+use reconciler::{PodSummary, conditions};
 use serde_json::json;
 
 use crate::selectors;
@@ -31,23 +30,42 @@ const SERVED_MS: u64 = 1000;
 /// Retry interval while the scale of a workload cannot be read.
 const SCALE_RETRY_S: i64 = 10;
 
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "disruption-controller",
-    watches: &[
-        Kind::PodDisruptionBudget,
-        Kind::Pod,
-        Kind::ReplicaSet,
-        Kind::ReplicationController,
-        Kind::Deployment,
-        Kind::StatefulSet,
-    ],
-    affected,
-    plan: |context, key| pod::plan(context, key).unwrap_or_else(|| plan(context, key)),
-};
+pub(crate) struct DisruptionController;
+
+impl Controller for DisruptionController {
+    fn name(&self) -> &'static str {
+        "disruption-controller"
+    }
+
+    fn watches(&self) -> &'static [Kind] {
+        &[
+            Kind::PodDisruptionBudget,
+            Kind::Pod,
+            Kind::ReplicaSet,
+            Kind::ReplicationController,
+            Kind::Deployment,
+            Kind::StatefulSet,
+        ]
+    }
+
+    fn watches_all_resources(&self) -> bool {
+        true
+    }
+
+    fn is_stateless(&self) -> bool {
+        true
+    }
+
+    fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        affected(cache, change, keys);
+    }
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        pod::plan(context, key).unwrap_or_else(|| plan(context, key))
+    }
+}
 
 fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-    let namespace = change.meta().namespace();
-    let budgets = || cache.in_namespace::<PodDisruptionBudget>(namespace);
     if change.kind == Kind::PodDisruptionBudget {
         keys.push(change.key());
     } else if let Some(pod) = change.of::<Pod>() {
@@ -55,14 +73,13 @@ fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
             let meta = pod.object_meta();
             (meta.labels().json(), meta.owner_references().json(), pod.is_terminating(), pod.is_ready())
         }) {
-            let guards = |budget: &PodDisruptionBudget<'_>| {
-                change.versions().any(|pod| selector(*budget).matches_object(pod))
-            };
-            keys.extend(budgets().filter(guards).map(|budget| budget.key()));
+            let budgets = change.versions().flat_map(|pod| cache.budgets_selecting(pod));
+            keys.extend(budgets.map(|budget| budget.key()));
         }
         keys.extend(pod.new.and_then(|pod| pod::key(cache, pod)));
     } else if change.old.zip(change.new).is_none_or(|(old, new)| replicas(old) != replicas(new)) {
-        keys.extend(budgets().map(|budget| budget.key()));
+        let budgets = cache.in_namespace::<PodDisruptionBudget>(change.meta().namespace());
+        keys.extend(budgets.map(|budget| budget.key()));
     }
 }
 
@@ -71,22 +88,16 @@ fn replicas(workload: &Value) -> Option<i64> {
     ReplicaSet::of(workload).spec().replicas()
 }
 
-fn selector(budget: PodDisruptionBudget<'_>) -> LabelSelector {
-    selectors::parse(budget.spec().selector())
-}
-
 fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let cache = context.cache;
     let mut plan = Plan::default();
     let Some(budget) = cache.get::<PodDisruptionBudget>(&key.namespace, &key.name) else { return plan };
-    let selector = selector(budget);
-    let pods = cache.pods_matching(&key.namespace, &selector);
+    let pods = cache.summaries_matching(&key.namespace, &selectors::parse(budget.spec().selector()));
     if pods.is_empty() {
         plan.push(Action::event(budget, "NoPods", "No matching pods found".to_owned()));
     }
-    let pods = pods.into_iter().map(|pod| cache.share(pod)).collect();
-    let state = BudgetState { budget: cache.share(budget), pods, now: context.now };
-    let (replicas, others) = match state.workloads(cache) {
+    let state = BudgetState::new(context, budget, &pods);
+    let (replicas, others) = match workloads(cache, budget, &pods) {
         Ok((replicas, others)) if !others.is_empty() => (replicas, others),
         known => {
             state.write(&mut plan, known.map(|(replicas, _)| replicas));
@@ -125,55 +136,75 @@ fn counts_replicas(budget: PodDisruptionBudget<'_>) -> bool {
     budget.spec().max_unavailable().is_set() || budget.spec().min_available().string().is_some()
 }
 
-fn warn_about_unmanaged(budget: PodDisruptionBudget<'_>, pods: &[Arc<Value>]) -> Option<Action> {
-    let is_unmanaged = |pod: &Arc<Value>| meta::of(pod).controller().is_none();
-    if !counts_replicas(budget) || !pods.iter().any(is_unmanaged) {
-        return None;
-    }
+fn warn_about_unmanaged(budget: PodDisruptionBudget<'_>) -> Action {
     let text = format!(
         "Pods selected by this PodDisruptionBudget (selector: {}) were found to be unmanaged. As a result, the status of the \
          PDB cannot be calculated correctly, which may result in undefined behavior. To account for these pods please set \
          \".spec.minAvailable\" field of the PDB to an integer value.",
         selectors::go_string(budget.spec().selector())
     );
-    Some(Action::warning(budget, "UnmanagedPods", text))
+    Action::warning(budget, "UnmanagedPods", text)
+}
+
+/// Replicas of the workloads that control the pods, and the workloads whose replicas only the API server knows, each
+/// with one of its pods.
+fn workloads(
+    cache: &Cache,
+    budget: PodDisruptionBudget<'_>,
+    pods: &[PodSummary<'_>],
+) -> Result<(i64, BTreeMap<Workload, String>), ScaleError> {
+    let (mut known, mut others, mut seen) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+    let firsts = pods.iter().filter(|pod| counts_replicas(budget) && seen.insert(pod.controller_uid()));
+    for pod in firsts.map(|pod| pod.pod()) {
+        let Some(reference) = pod.meta().controller() else { continue };
+        if !Kind::find(reference.api_version, reference.kind).is_some_and(is_scaled) {
+            others.insert(Workload::of(reference), pod.meta().name().to_owned());
+            continue;
+        }
+        let Some((kind, mut workload)) = owner(cache, pod.json()) else {
+            return Err(ScaleError::NoController(pod.meta().name().to_owned()));
+        };
+        if let (Kind::ReplicaSet, Some((Kind::Deployment, deployment))) = (kind, owner(cache, workload)) {
+            workload = deployment;
+        }
+        known.insert(meta::of(workload).uid(), replicas(workload).unwrap_or(1));
+    }
+    Ok((known.values().sum(), others))
 }
 
 /// The state of a budget for one plan.
 struct BudgetState {
     budget: Arc<Value>,
-    pods: Vec<Arc<Value>>,
+    pods: i64,
+    /// Pods that are ready and not terminating.
+    ready: i64,
+    has_unmanaged_pods: bool,
+    /// Pods in `status.disruptedPods` that are not terminating.
+    evicted: Vec<Arc<Value>>,
     now: Now,
 }
 
 impl BudgetState {
+    fn new(context: &Context<'_>, budget: PodDisruptionBudget<'_>, pods: &[PodSummary<'_>]) -> BudgetState {
+        let living = pods.iter().filter(|pod| !pod.is_terminating());
+        let disrupted = budget.status().disrupted_pods();
+        let evicted = living.clone().filter(|pod| disrupted.get(&pod.key().name).is_some());
+        BudgetState {
+            budget: context.cache.share(budget),
+            pods: to_i64(pods.len()),
+            ready: to_i64(living.filter(|pod| pod.is_ready()).count()),
+            has_unmanaged_pods: pods.iter().any(|pod| pod.controller_uid().is_none()),
+            evicted: evicted.map(|pod| pod.decode_once()).collect(),
+            now: context.now,
+        }
+    }
+
     fn budget(&self) -> PodDisruptionBudget<'_> {
         PodDisruptionBudget::of(&self.budget)
     }
 
-    fn pods(&self) -> impl Iterator<Item = Pod<'_>> {
-        self.pods.iter().map(|pod| Pod::of(pod))
-    }
-
-    /// Replicas of the workloads that control the pods, and the workloads whose replicas only the API server knows,
-    /// each with one of its pods.
-    fn workloads(&self, cache: &Cache) -> Result<(i64, BTreeMap<Workload, String>), ScaleError> {
-        let (mut known, mut others) = (BTreeMap::new(), BTreeMap::new());
-        for pod in self.pods().filter(|_| counts_replicas(self.budget())) {
-            let Some(reference) = pod.meta().controller() else { continue };
-            if !Kind::find(reference.api_version, reference.kind).is_some_and(is_scaled) {
-                others.insert(Workload::of(reference), pod.meta().name().to_owned());
-                continue;
-            }
-            let Some((kind, mut workload)) = owner(cache, pod.json()) else {
-                return Err(ScaleError::NoController(pod.meta().name().to_owned()));
-            };
-            if let (Kind::ReplicaSet, Some((Kind::Deployment, deployment))) = (kind, owner(cache, workload)) {
-                workload = deployment;
-            }
-            known.insert(meta::of(workload).uid(), replicas(workload).unwrap_or(1));
-        }
-        Ok((known.values().sum(), others))
+    fn evicted(&self) -> impl Iterator<Item = Pod<'_>> {
+        self.evicted.iter().map(|pod| Pod::of(pod))
     }
 
     /// The expected number of pods, and how many of them must be healthy.
@@ -185,7 +216,7 @@ impl BudgetState {
         if least.string().is_some() {
             return (replicas, scaled_value(least, replicas, true));
         }
-        least.int().map_or((0, 0), |least| (to_i64(self.pods.len()), least))
+        least.int().map_or((0, 0), |least| (self.pods, least))
     }
 
     /// Adds the status to the plan. If the number of replicas is unknown, no pod may be evicted, and the status
@@ -212,13 +243,13 @@ impl BudgetState {
                 return plan.set_status(budget, status);
             }
         };
-        plan.actions.extend(warn_about_unmanaged(budget, &self.pods));
+        if counts_replicas(budget) && self.has_unmanaged_pods {
+            plan.push(warn_about_unmanaged(budget));
+        }
         let (expected, desired) = self.expectation(replicas);
         let disrupted = self.disrupted(plan);
-        let is_healthy = |pod: &Pod<'_>| {
-            pod.is_ready() && !pod.is_terminating() && !disrupted.contains_key(pod.meta().name())
-        };
-        let healthy = to_i64(self.pods().filter(is_healthy).count());
+        let is_leaving = |pod: &Pod<'_>| pod.is_ready() && disrupted.contains_key(pod.meta().name());
+        let healthy = self.ready - to_i64(self.evicted().filter(is_leaving).count());
         let allowed = if expected <= 0 { 0 } else { (healthy - desired).max(0) };
         match allowed > 0 {
             true => add("True", "SufficientPods", "", generation),
@@ -238,7 +269,7 @@ impl BudgetState {
     /// over.
     fn disrupted(&self, plan: &mut Plan) -> BTreeMap<&str, &Value> {
         let mut disrupted = BTreeMap::new();
-        for pod in self.pods().filter(|pod| !pod.is_terminating()) {
+        for pod in self.evicted() {
             let Some(since) = self.budget().status().disrupted_pods().get(pod.meta().name()) else {
                 continue;
             };
@@ -275,6 +306,9 @@ fn owner<'a>(cache: &'a Cache, object: &Value) -> Option<(Kind, &'a Value)> {
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::selector::LabelSelector;
+    use kubeclient::ObjectText;
+
     use super::*;
     use crate::test_cluster::{TestCluster, workload};
 
@@ -303,8 +337,13 @@ mod tests {
             "status": {"disruptionsAllowed": 3, "observedGeneration": 1}});
         let owner = json!({"apiVersion": "example.com/v1", "kind": "Foo", "name": "f", "uid": "u", "controller": true});
         let pod = Arc::new(json!({"metadata": {"name": "p", "ownerReferences": [owner]}}));
-        let state = BudgetState { budget: Arc::new(budget), pods: vec![pod], now: Now::default() };
-        let (replicas, others) = state.workloads(&Cache::default()).unwrap();
+        let mut cache = Cache::default();
+        cache.apply(Kind::Pod, ObjectText::of(&pod), 0);
+        let pods = cache.summaries_matching("", &LabelSelector::everything());
+        let budget = PodDisruptionBudget::of(&budget);
+        let state =
+            BudgetState::new(&Context { cache: &cache, now: Now::default(), failure: None }, budget, &pods);
+        let (replicas, others) = workloads(&cache, budget, &pods).unwrap();
         assert_eq!((replicas, others.into_keys().next().unwrap().kind.as_str()), (0, "Foo"));
         let mut plan = Plan::default();
         state.write(&mut plan, Err(ScaleError::NoScale("foos.example.com".to_owned())));

@@ -21,7 +21,7 @@ use apimachinery::views::corev1::Pod;
 use apimachinery::{Value, meta};
 use kubeclient::{Api, ApiResource, Client, Error, EventRecorder, EventType, Served};
 use reconciler::prelude::*;
-use reconciler::{Event, conditions};
+use reconciler::{Event, PodSummary, conditions};
 use serde_json::json;
 
 use behavior::ScalingHistories;
@@ -51,6 +51,14 @@ impl Controller for HorizontalController {
         &[Kind::HorizontalPodAutoscaler, Kind::Pod]
     }
 
+    fn watches_all_resources(&self) -> bool {
+        true
+    }
+
+    fn is_periodic(&self) -> bool {
+        true
+    }
+
     fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         if change
             .of::<HorizontalPodAutoscaler>()
@@ -74,20 +82,22 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
     if cache.served.resources.is_empty() {
         return Plan { actions: Vec::new(), wake_ms: Some(SERVED_MS) };
     }
+    let selector = histories.edit(key, |history| history.selector.clone());
+    let pods = selector.iter().flat_map(|selector| cache.summaries_matching(&key.namespace, selector));
     let evaluation = Evaluation {
         target: resource_of(&cache.served, scaler.spec().scale_target_ref()).cloned(),
         conditions: scaler.copy_conditions(),
         scaler: cache.share(scaler),
         key: key.clone(),
-        pods: cache.in_namespace::<Pod>(&key.namespace).map(|pod| cache.share(pod)).collect(),
+        pods: pods.map(PodSummary::decode_once).collect(),
+        selector,
         served: cache.served.clone(),
         histories: histories.clone(),
         now: context.now,
         events: Vec::new(),
     };
     Action::live_with("autoscale", move |access| async move {
-        evaluation.run(&access.client, &access.recorder).await?;
-        Ok(After::Time(PERIOD))
+        evaluation.run(&access.client, &access.recorder).await.map(After::Time)
     })
     .into()
 }
@@ -97,6 +107,8 @@ struct Evaluation {
     scaler: Arc<Value>,
     key: Key,
     target: Result<ApiResource, UnknownKind>,
+    /// That of the target at the last evaluation, and the pods that it matches.
+    selector: Option<Arc<LabelSelector>>,
     pods: Vec<Arc<Value>>,
     served: Arc<Served>,
     histories: ScalingHistories,
@@ -143,19 +155,24 @@ impl Evaluation {
         });
     }
 
-    async fn run(mut self, client: &Client, recorder: &EventRecorder) -> Result<(), Error> {
+    /// Returns the time until the next evaluation.
+    async fn run(mut self, client: &Client, recorder: &EventRecorder) -> Result<Duration, Error> {
         let shared = self.scaler.clone();
         let known = HorizontalPodAutoscaler::of(&shared);
+        let found = self.get_scale(client, known).await;
+        if found.as_ref().is_ok_and(|(_, scale)| self.learn_selector(Scale::of(scale))) {
+            return Ok(Duration::ZERO);
+        }
         let mut status = known.status().json().clone();
         HorizontalPodAutoscalerStatusMut::of(&mut status)
             .desired_replicas()
             .set(known.status().desired_replicas());
-        let scaled = self.scale_target(client, known, &mut status).await;
+        let scaled = self.scale_target(client, known, found, &mut status).await;
         self.events.iter().for_each(|event| event.record(recorder));
         scaled?;
         HorizontalPodAutoscalerStatusMut::of(&mut status).conditions().set_json(self.conditions.into());
         if known.has_status(&status) {
-            return Ok(());
+            return Ok(PERIOD);
         }
 
         let written =
@@ -164,12 +181,28 @@ impl Evaluation {
             let (kind, reason) = (EventType::Warning, "FailedUpdateStatus".into());
             Event { regarding: self.scaler, kind, reason, text: error.to_string() }.record(recorder);
         }
-        written.map(drop)
+        written.map(|_| PERIOD)
     }
 
-    fn api(&self, client: &Client) -> Result<Api, UnknownKind> {
-        let target = self.target.as_ref().map_err(UnknownKind::clone)?;
-        Ok(client.api(&target.group, &target.version, &target.plural).namespace(&self.key.namespace))
+    async fn get_scale(
+        &self,
+        client: &Client,
+        scaler: HorizontalPodAutoscaler<'_>,
+    ) -> Result<(Api, Value), GetScaleError> {
+        let target = self.target.clone().map_err(GetScaleError::UnknownKind)?;
+        let api = client.api(&target.group, &target.version, &target.plural).namespace(&self.key.namespace);
+        let scale = api.get_subresource(scaler.spec().scale_target_ref().name(), "scale").await;
+        Ok((api, scale.map_err(GetScaleError::Request)?))
+    }
+
+    /// Whether the target has a new selector, whose pods the next plan must bring.
+    fn learn_selector(&self, scale: Scale<'_>) -> bool {
+        let found = LabelSelector::parse(scale.status().selector()).ok().filter(|found| !found.is_empty());
+        let is_new = found.is_some() && found.as_ref() != self.selector.as_deref();
+        if is_new {
+            self.histories.edit(&self.key, |history| history.selector = found.map(Arc::new));
+        }
+        is_new
     }
 
     /// Computes the size and sets it on the target.
@@ -177,18 +210,10 @@ impl Evaluation {
         &mut self,
         client: &Client,
         scaler: HorizontalPodAutoscaler<'_>,
+        found: Result<(Api, Value), GetScaleError>,
         status: &mut Value,
     ) -> Result<(), Error> {
         let mut status = HorizontalPodAutoscalerStatusMut::of(status);
-        let name = scaler.spec().scale_target_ref().name();
-        let found = match self.api(client) {
-            Ok(api) => api
-                .get_subresource(name, "scale")
-                .await
-                .map(|scale| (api, scale))
-                .map_err(GetScaleError::Request),
-            Err(unknown) => Err(GetScaleError::UnknownKind(unknown)),
-        };
         let (api, scale) = match found {
             Ok(found) => found,
             Err(why) => {
@@ -271,8 +296,8 @@ impl Evaluation {
         Ok(())
     }
 
-    /// The selector of the target's pods, if no other autoscaler selects them.
-    fn selector(&mut self, scale: Scale<'_>) -> Result<LabelSelector, ScalingError> {
+    /// Fails unless the target has a valid selector, and no other autoscaler selects its pods.
+    fn check_selector(&mut self, scale: Scale<'_>) -> Result<(), ScalingError> {
         let printed = scale.status().selector();
         let mut refuse = |event: &'static str, reason: &str, text: String, message: String| {
             self.event(EventType::Warning, event, text.clone());
@@ -287,17 +312,15 @@ impl Evaluation {
                 message,
             ));
         }
-        let selector = LabelSelector::parse(printed).map_err(|error| {
+        LabelSelector::parse(printed).map_err(|error| {
             let text =
                 format!("couldn't convert selector into a corresponding internal selector object: {error}");
             refuse("InvalidSelector", "InvalidSelector", text.clone(), text)
         })?;
-        self.histories.edit(&self.key, |history| printed.clone_into(&mut history.selector));
-        let pods: Vec<_> = self.pods.iter().filter(|pod| selector.matches_object(pod)).collect();
-        let others = self.histories.selectors(&self.key.namespace).into_iter().filter(|(_, other)| {
-            let other = LabelSelector::parse(other).unwrap_or_else(|_| LabelSelector::nothing());
-            !other.is_empty() && pods.iter().any(|pod| other.matches_object(pod))
-        });
+        let mut pods: Vec<Pod<'_>> = self.pods.iter().map(|pod| Pod::of(pod)).collect();
+        pods.dedup_by_key(|pod| pod.object_meta().labels().json());
+        let others = self.histories.selectors(&self.key.namespace).into_iter();
+        let others = others.filter(|(_, other)| pods.iter().any(|pod| other.matches_object(pod.json())));
         let others: Vec<String> = others.map(|(key, _)| format!("{}/{}", key.namespace, key.name)).collect();
         if others.len() > 1 {
             let text =
@@ -309,7 +332,7 @@ impl Evaluation {
                 event: text,
             });
         }
-        Ok(selector)
+        Ok(())
     }
 
     /// Computes the recommendation. Fills `current_metrics` for the status.
@@ -320,11 +343,11 @@ impl Evaluation {
         scale: Scale<'_>,
         current_metrics: &mut Vec<Value>,
     ) -> Result<Recommendation, ScalingError> {
-        let selector = self.selector(scale)?;
+        self.check_selector(scale)?;
         let pods = self.pods.clone();
         let workload = Workload {
             tolerated: replica_calculator::tolerated(scaler),
-            pods: pods.iter().filter(|pod| selector.matches_object(pod)).map(|pod| Pod::of(pod)).collect(),
+            pods: pods.iter().map(|pod| Pod::of(pod)).collect(),
             spec_replicas: scale.spec().replicas(),
             status_replicas: scale.status().replicas(),
             now_s: self.now.wall_s,

@@ -1,14 +1,16 @@
-//! What ReplicaSets and Services need to know of a pod.
+//! What ReplicaSets, Services and disruption budgets need to know of a pod.
 //!
 //! Their plans read all their pods after each change of one. The cache keeps these few facts of every pod, so such a
 //! plan decodes none.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use apimachinery::Value;
 use apimachinery::selector::LabelSelector;
 use apimachinery::views::corev1::Pod;
 
-use super::terms::label_in;
+use super::terms::{label_in, owner_in};
 use super::{Entry, Store, view};
 use crate::object::{Key, Object};
 use crate::pods::PodState;
@@ -72,6 +74,15 @@ impl<'a> PodSummary<'a> {
     /// Decodes the whole pod.
     pub fn pod(self) -> Pod<'a> {
         view(self.store.tree(self.entry))
+    }
+
+    /// Decodes the whole pod, which the cache does not keep: for plans that look once at each of many pods.
+    pub fn decode_once(self) -> Arc<Value> {
+        self.entry.tree.get().cloned().unwrap_or_else(|| self.entry.text.tree())
+    }
+
+    pub fn controller_uid(self) -> Option<&'a str> {
+        self.entry.terms.iter().find_map(|term| owner_in(term))
     }
 
     pub fn key(self) -> &'a Key {

@@ -2,6 +2,7 @@
 
 use apimachinery::views::View;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use apimachinery::views::policyv1::PodDisruptionBudget;
 use apimachinery::views::storagev1::VolumeAttachment;
 use apimachinery::{Value, meta};
 
@@ -40,11 +41,20 @@ pub(super) fn terms(kind: Kind, object: &Value) -> Vec<String> {
         let selector = Service::of(object).spec().selector().iter();
         terms.extend(selector.map(|(key, value)| selector_term(meta.namespace(), key, value)));
     }
+    if kind == Kind::PodDisruptionBudget {
+        let labels = PodDisruptionBudget::of(object).spec().selector().match_labels();
+        terms.extend(labels.iter().map(|(key, value)| selector_term(meta.namespace(), key, value)));
+        terms.extend(labels.is_empty().then(|| any_labels_term(meta.namespace())));
+    }
     if kind == Kind::Pod {
         terms.extend(meta.controller().is_none().then(|| orphan_term(meta.namespace())));
         let node = Pod::of(object).spec().node_name();
         terms.extend((!node.is_empty()).then(|| format!("node/{node}")));
         terms.extend(Pod::of(object).claims().map(|claim| claim_term(meta.namespace(), &claim)));
+        terms.extend(Pod::of(object).resource_claims().map(|claim| devices_term(meta.namespace(), claim)));
+        let wanted = Pod::of(object).spec().resource_claims().iter();
+        let templates = wanted.filter_map(|claim| claim.resource_claim_template_name());
+        terms.extend(templates.map(|template| template_term(meta.namespace(), template)));
         terms.extend(Pod::of(object).is_finished().then(|| FINISHED.to_owned()));
         terms.extend(meta.labels().map(|(key, value)| label_term(meta.namespace(), key, value)));
     }
@@ -57,6 +67,14 @@ pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 pub(super) fn claim_term(namespace: &str, name: &str) -> String {
     format!("claim/{namespace}/{name}")
+}
+
+pub(super) fn devices_term(namespace: &str, claim: &str) -> String {
+    format!("devices/{namespace}/{claim}")
+}
+
+pub(super) fn template_term(namespace: &str, name: &str) -> String {
+    format!("template/{namespace}/{name}")
 }
 
 pub(super) fn handle_term(volume: PersistentVolume<'_>) -> String {
@@ -78,12 +96,22 @@ pub(super) fn owner_term(namespace: &str, uid: &str) -> String {
     format!("owner/{namespace}/{uid}")
 }
 
+/// The uid, if `term` is that of an owner.
+pub(super) fn owner_in(term: &str) -> Option<&str> {
+    Some(term.strip_prefix("owner/")?.split_once('/')?.1)
+}
+
 pub(super) fn orphan_term(namespace: &str) -> String {
     format!("orphan/{namespace}")
 }
 
 pub(super) fn selector_term(namespace: &str, key: &str, value: &str) -> String {
     format!("{SELECTOR_PREFIX}{namespace}/{key}={value}")
+}
+
+/// Of a selector without `matchLabels`, which any pod of the namespace may match.
+pub(super) fn any_labels_term(namespace: &str) -> String {
+    format!("{SELECTOR_PREFIX}{namespace}")
 }
 
 pub(super) const SELECTOR_PREFIX: &str = "selector/";

@@ -5,8 +5,6 @@ use apimachinery::views::policyv1::PodDisruptionBudget;
 use reconciler::conditions;
 use reconciler::prelude::*;
 
-use super::selector;
-
 /// Marks the keys of pods among those of budgets; no name has a slash.
 const KEY_PREFIX: &str = "pod/";
 const TARGET: &str = "DisruptionTarget";
@@ -56,7 +54,6 @@ fn targeted_s(pod: Pod<'_>) -> Option<i64> {
 }
 
 fn first_of_several_budgets<'a>(cache: &'a Cache, pod: Pod<'_>) -> Option<PodDisruptionBudget<'a>> {
-    let budgets = cache.in_namespace::<PodDisruptionBudget>(pod.meta().namespace());
-    let mut matching = budgets.filter(|budget| selector(*budget).matches_object(pod.json()));
+    let mut matching = cache.budgets_selecting(pod.json()).into_iter();
     matching.next().filter(|_| matching.next().is_some())
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use apimachinery::selector::LabelSelector;
 use apimachinery::views::autoscalingv2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler};
 use reconciler::prelude::*;
 
@@ -21,8 +22,8 @@ pub(super) struct ScalingHistories(Arc<Mutex<BTreeMap<Key, ScalingHistory>>>);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScalingHistory {
-    /// Selector of the target's pods.
-    pub(super) selector: String,
+    /// Selector of the target's pods, as last seen in its scale.
+    pub(super) selector: Option<Arc<LabelSelector>>,
     /// Whether `begin` has recorded the size at the start.
     begun: bool,
     /// Times and recommended sizes.
@@ -46,10 +47,10 @@ impl ScalingHistories {
     }
 
     /// Autoscalers of a namespace, with their selectors.
-    pub(super) fn selectors(&self, namespace: &str) -> Vec<(Key, String)> {
+    pub(super) fn selectors(&self, namespace: &str) -> Vec<(Key, Arc<LabelSelector>)> {
         let Ok(all) = self.0.lock() else { return Vec::new() };
-        let own = all.iter().filter(|(key, _)| &*key.namespace == namespace);
-        own.map(|(key, history)| (key.clone(), history.selector.clone())).collect()
+        let own = all.range(Key::new(namespace, "")..).take_while(|(key, _)| &*key.namespace == namespace);
+        own.filter_map(|(key, history)| Some((key.clone(), history.selector.clone()?))).collect()
     }
 }
 
