@@ -70,11 +70,21 @@ pub(crate) struct Size {
     /// Kubernetes' published limits, in proportion: for each node a namespace with one Deployment and two Services
     #[arg(long, conflicts_with_all = ["replicas", "services", "namespaces"])]
     envelope: bool,
+    /// Give each Deployment an autoscaler and a disruption budget, and each namespace a quota
+    #[arg(long)]
+    policies: bool,
 }
 
 impl Default for Size {
     fn default() -> Size {
-        Size { pods_per_node: 30, replicas: 150, services: None, namespaces: 50, envelope: false }
+        Size {
+            pods_per_node: 30,
+            replicas: 150,
+            services: None,
+            namespaces: 50,
+            envelope: false,
+            policies: false,
+        }
     }
 }
 

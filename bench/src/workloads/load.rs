@@ -24,6 +24,7 @@ pub(crate) struct Load {
     replicas: usize,
     services: usize,
     namespaces: usize,
+    has_policies: bool,
 }
 
 impl fmt::Display for Load {
@@ -47,12 +48,21 @@ impl Load {
                 replicas,
                 services: 2 * nodes,
                 namespaces: nodes,
+                has_policies: size.policies,
             };
         }
         let deployments = nodes * size.pods_per_node / size.replicas;
         let services = size.services.unwrap_or(deployments / 2);
         let namespaces = size.namespaces;
-        Load { client, nodes, deployments, replicas: size.replicas, services, namespaces }
+        Load {
+            client,
+            nodes,
+            deployments,
+            replicas: size.replicas,
+            services,
+            namespaces,
+            has_policies: size.policies,
+        }
     }
 
     pub(crate) fn pods(&self) -> usize {
@@ -100,9 +110,37 @@ impl Load {
             create(self.client.api("", "v1", "services").namespace(&self.namespace(application)), service)
         })
         .await?;
+        if self.has_policies {
+            self.create_policies().await?;
+        }
         each(self.deployments, |number| create(self.deployments_of(number), self.deployment(number))).await?;
         self.wait_for_deployments().await?;
         Ok(self.pods())
+    }
+
+    /// The autoscalers evaluate their metrics, but their bounds keep the size.
+    async fn create_policies(&self) -> anyhow::Result<()> {
+        let create = |group, version, plural, number, spec| {
+            let api = self.client.api(group, version, plural).namespace(&self.namespace(number));
+            create(api, json!({"metadata": {"name": format!("app-{number}")}, "spec": spec}))
+        };
+        let quota = json!({"hard": {"pods": "1M", "requests.cpu": "1M", "requests.memory": "1Pi"}});
+        each(self.namespaces, |number| create("", "v1", "resourcequotas", number, quota.clone())).await?;
+        each(self.deployments, |number| {
+            let selector = json!({"matchLabels": {"app": format!("app-{number}")}});
+            let budget = json!({"maxUnavailable": "10%", "selector": selector});
+            create("policy", "v1", "poddisruptionbudgets", number, budget)
+        })
+        .await?;
+        each(self.deployments, |number| {
+            let target =
+                json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": format!("app-{number}")});
+            let scaler =
+                json!({"scaleTargetRef": target, "minReplicas": self.replicas, "maxReplicas": self.replicas});
+            create("autoscaling", "v2", "horizontalpodautoscalers", number, scaler)
+        })
+        .await?;
+        Ok(())
     }
 
     /// Gives every tenth Deployment a new image.
