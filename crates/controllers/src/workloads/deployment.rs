@@ -126,9 +126,10 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         return dependents.actions.into();
     }
     let rollout = Rollout::new(deployment, dependents.members);
+    let awaits_old_pods = || is_recreated(deployment) && rollout.old.iter().any(|set| has_pods(cache, *set));
     if let Some(noted) = status::note_pause(context.now, &rollout) {
-        // As upstream, a rolling update that begins with the end of a pause shows that until it makes progress.
-        let begins = !rollout.is_paused() && rollout.current.is_none() && !is_recreated(deployment);
+        // As upstream, a rollout that begins with the end of a pause shows that until it makes progress.
+        let begins = !rollout.is_paused() && rollout.current.is_none() && !awaits_old_pods();
         let waits = rollback::wanted_revision(deployment).is_some() || rollout::was_scaled(&rollout);
         let creation = (begins && !waits).then(|| create(context, &rollout, false));
         return std::iter::once(noted).chain(creation.into_iter().flatten()).collect::<Vec<_>>().into();
@@ -145,7 +146,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     }
     let rollback = rollback::wanted_revision(deployment);
     let scaled = rollout.is_paused() || rollback.is_none() && rollout::was_scaled(&rollout);
-    let waits = !scaled && is_recreated(deployment) && rollout.old.iter().any(|set| has_pods(cache, *set));
+    let waits = !scaled && awaits_old_pods();
     plan.actions = match (rollout.current, rollback) {
         _ if scaled => rollout::scale(&rollout),
         (Some(_), Some(revision)) => rollback::roll_back(&rollout, revision),

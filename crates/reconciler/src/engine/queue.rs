@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use super::pace::Pace;
 use crate::cache::PendingWrite;
 use crate::object::Key;
-use crate::plan::Failure;
+use crate::plan::{Failure, Verb};
 
 /// Limit of concurrently executed plans per controller. The few controllers of a small engine get more each.
 const RUNNING_MAX: RangeInclusive<usize> = 16..=48;
@@ -235,9 +235,11 @@ impl Queue {
         now_ms: u64,
     ) -> u32 {
         let Some(item) = self.finish(&task) else { return 0 };
-        // The next plan reports a refusal. That must not wait as long as the conflicts before it have.
-        let is_new_refusal = !failure.conflict && item.failure.as_ref().is_some_and(|last| last.conflict);
-        let doubled = BACKOFF_MS << if is_new_refusal { 0 } else { item.failures.min(20) };
+        // The next plan reports a refusal, or avoids a name that is taken. That must not wait as long as the failures
+        // of the other kind before it have.
+        let is_other_kind = item.failure.as_ref().is_some_and(|last| last.conflict != failure.conflict);
+        let is_news = is_other_kind && (!failure.conflict || failure.verb == Verb::Create);
+        let doubled = BACKOFF_MS << if is_news { 0 } else { item.failures.min(20) };
         item.failures += 1;
         item.failure = Some(failure);
         item.waits = waits;
@@ -309,7 +311,6 @@ impl Queue {
 mod tests {
     use super::*;
     use crate::kinds::Kind;
-    use crate::plan::Verb;
 
     fn task(controller: usize, name: &str) -> Task {
         Task { controller, key: Key::new("d", name) }
