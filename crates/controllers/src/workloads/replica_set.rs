@@ -86,8 +86,10 @@ fn plan<'a, O: controller_ref::Owner<'a> + HasStatus<'a>>(context: &Context<'a>,
     let difference = set.spec().replicas().unwrap_or(1) - to_i64(active.len());
     let manages = difference != 0 && !set.is_terminating();
     let amount = usize::try_from(difference.unsigned_abs()).unwrap_or(usize::MAX);
-    // A set that needs several plans to reach its size shows its progress.
-    if !manages || failure.is_some() || amount > BURST_MAX {
+    // A set that needs several plans to reach its size shows its progress. One that has lost pods shows that, because
+    // their replacements are progress to its deployment.
+    let has_lost_pods = difference > 0 && set.status().replicas() > to_i64(active.len());
+    if !manages || failure.is_some() || amount > BURST_MAX || has_lost_pods {
         let terminating = dependents.members.iter().filter(|pod| pod.is_terminating());
         let status = status(O::KIND, context, set, &active, terminating.count(), failure.filter(|_| manages));
         plan.set_status(owner, status);
