@@ -122,8 +122,9 @@ impl Scheduling {
             // A pod that has waited for room there must look elsewhere.
             let has_waited =
                 |waiting: &Pod| !pod.node_name.is_empty() && waiting.nominated_node == pod.node_name;
-            return self.queue.wake(self.now_ms(), |waiting, _| has_waited(waiting));
+            self.queue.wake(self.now_ms(), |waiting, _| has_waited(waiting));
         }
+        // Also on a deleted node, the pod may have kept others out of its zone, or from its volume.
         let event = Event::PodRemoved { pod, node };
         wake(&mut self.queue, &self.profiles, elapsed_ms(self.started), &event);
     }
