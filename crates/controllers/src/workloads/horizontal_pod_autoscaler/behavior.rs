@@ -113,7 +113,12 @@ impl ScalingHistory {
         // Without a behavior, the highest recent recommendation counts even above the current size.
         let from = if behavior.is_set() { current } else { i64::MAX };
         let stable = self.stable(&up, &down, from, wanted, now_ms);
-        self.recommended.push((now_ms, wanted));
+        // As upstream, it replaces one that has left both windows, which a longer window then does not bring back.
+        let window_ms = u64::try_from(up.window_s.max(down.window_s)).unwrap_or(0) * 1000;
+        match self.recommended.iter_mut().rfind(|(at_ms, _)| at_ms + window_ms <= now_ms) {
+            Some(outdated) => *outdated = (now_ms, wanted),
+            None => self.recommended.push((now_ms, wanted)),
+        }
         let able = match stable == wanted {
             true => STEADY,
             false if wanted >= from => SCALE_UP_STABILIZED,
