@@ -14,7 +14,7 @@ fi
 
 binnacle=$2 address=10.123.0.1 node=worker
 cd "$work"
-fail() { echo "kubelet: $*" >&2; tail -n 12 logs/*.log >&2 || true; exit 1; }
+fail() { tail -n 12 logs/*.log >&2 || true; echo "kubelet: $*" >&2; exit 1; }
 # Repeats a command until it succeeds, for two minutes at most.
 until_it_works() {
   local begun=$SECONDS
@@ -138,7 +138,8 @@ until_it_works sh -c "kubectl logs $pod -c look | grep hello"
 step "attach, a token of the service account"
 kubectl run echo --image $name --stdin --attach=false --restart Never --overrides '{"spec": {"terminationGracePeriodSeconds": 0}}' -- cat >/dev/null
 kubectl wait --for=condition=Ready pod/echo --timeout=30s >/dev/null
-expect "said" sh -c "echo said | kubectl attach -i echo"
+# containerd connects the input of a container before its output, and so may drop the answer to the first line.
+expect "said" sh -c "until grep -q said last; do echo said; sleep 0.2; done | kubectl attach -i echo"
 account=/var/run/secrets/kubernetes.io/serviceaccount
 kubectl exec "$pod" -- cat $account/token >token
 kubectl exec "$pod" -- cat $account/ca.crt >ca.crt
