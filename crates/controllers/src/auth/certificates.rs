@@ -17,8 +17,9 @@ use kubeclient::{Client, Error};
 use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
+use tracing::error;
 
-use super::signer::{CertificateRequest, Signer};
+use super::signer::{CertificateRequest, Signer, not_after_s};
 
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
@@ -29,6 +30,9 @@ const NODES: &str = "system:nodes";
 /// Source: upstream's `cleaner.go`.
 const DECIDED_S_MAX: i64 = 3600;
 const PENDING_S_MAX: i64 = 24 * 3600;
+/// The longest pause before a request whose author lacked the permission is reviewed again. Source: upstream's
+/// `certificate_controller.go`.
+const REVIEW_PAUSE_S_MAX: i64 = 1000;
 
 pub(crate) const APPROVING: Stateless = Stateless {
     name: "certificatesigningrequest-approving-controller",
@@ -121,7 +125,8 @@ fn plan_approval(context: &Context<'_>, key: &Key) -> Plan {
     let Some(request) = context.cache.get::<CertificateSigningRequest>("", &key.name) else {
         return Plan::default();
     };
-    let is_open = request.status().conditions().is_empty() && request.status().certificate().is_empty();
+    let is_decided = ["Approved", "Denied"].iter().any(|kind| request.condition(kind).is_some());
+    let is_open = !is_decided && request.status().certificate().is_empty();
     if !is_open || request.spec().signer_name() != KUBELET_CLIENT {
         return Plan::default();
     }
@@ -130,6 +135,7 @@ fn plan_approval(context: &Context<'_>, key: &Key) -> Plan {
         return Plan::default();
     }
     let is_own = requested.common_name == request.spec().username();
+    let age_s = context.now.wall_s - request.object_meta().creation_timestamp().unix_s().unwrap_or(0);
     let (request, now) = (context.cache.share(request), context.now);
     Action::live("approve certificate", move |client| async move {
         let ways = [
@@ -147,14 +153,12 @@ fn plan_approval(context: &Context<'_>, key: &Key) -> Plan {
             let mut approved = (*request).clone();
             let mut condition = conditions::condition("Approved", "True", "AutoApproved", message, now);
             CertificateSigningRequestConditionMut::of(&mut condition).last_update_time().set(now.text());
-            CertificateSigningRequestMut::of(&mut approved)
-                .status()
-                .conditions()
-                .set_json(json!([condition]));
+            CertificateSigningRequestMut::of(&mut approved).status().conditions().push(condition);
             Kind::CertificateSigningRequest.api(&client).update_subresource("approval", &approved).await?;
-            break;
+            return Ok(After::Change);
         }
-        Ok(After::Change)
+        // The author may get the permission later.
+        Ok(After::Time(Duration::from_secs(age_s.clamp(1, REVIEW_PAUSE_S_MAX).unsigned_abs())))
     })
     .into()
 }
@@ -166,7 +170,8 @@ async fn is_authorized(
     subresource: &str,
 ) -> Result<bool, Error> {
     let mut spec = json!({"user": request.spec().username(), "resourceAttributes": {
-        "group": "certificates.k8s.io", "resource": "certificatesigningrequests", "verb": "create", "subresource": subresource}});
+        "group": "certificates.k8s.io", "version": "*", "resource": "certificatesigningrequests",
+        "verb": "create", "subresource": subresource}});
     let mut user = SubjectAccessReviewSpecMut::of(&mut spec);
     user.groups().set_json(request.spec().groups().json().clone());
     user.uid().set(request.spec().uid());
@@ -186,6 +191,11 @@ fn plan_signature(signer: &Signer, context: &Context<'_>, key: &Key) -> Plan {
         && !request.is_true("Failed")
         && request.status().certificate().is_empty();
     if !is_due || ![KUBELET_CLIENT, KUBELET_SERVING, CLIENT, LEGACY].contains(&name) {
+        return Plan::default();
+    }
+    if signer.has_expired(context.now.wall_s) {
+        // It has not failed: another CA may sign it.
+        error!(request = &*key.name, "cannot sign a certificate, because the CA has expired");
         return Plan::default();
     }
     let mut changed = request.to_json();
@@ -228,7 +238,9 @@ fn kept_until_s(request: CertificateSigningRequest<'_>) -> Option<i64> {
         };
         Some(condition.last_update_time().unix_s()? + kept_s)
     };
-    conditions.iter().filter_map(end_s).min()
+    let certificate =
+        STANDARD.decode(request.status().certificate()).ok().filter(|_| request.is_true("Approved"));
+    conditions.iter().filter_map(end_s).chain(certificate.and_then(|pem| not_after_s(&pem))).min()
 }
 
 fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
@@ -308,5 +320,15 @@ mod tests {
             let request = json!({"status": {"conditions": conditions, "certificate": certificate}});
             assert_eq!(kept_until_s(View::of(&request)), expected, "{request}");
         }
+    }
+
+    #[test]
+    fn a_request_is_not_kept_longer_than_its_certificate_is_valid() {
+        let mut request = request(NODES, &["client auth"]);
+        request["spec"]["expirationSeconds"] = json!(600);
+        request["status"]["conditions"][0]["lastUpdateTime"] = json!("1970-01-01T00:16:40Z");
+        let certificate = signer().sign(View::of(&request), 1000).unwrap();
+        request["status"]["certificate"] = json!(STANDARD.encode(certificate));
+        assert_eq!(kept_until_s(View::of(&request)), Some(1600));
     }
 }

@@ -14,6 +14,7 @@ use rcgen::{
     CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
     SigningKey as _, SubjectPublicKeyInfo,
 };
+use ring::rand::SystemRandom;
 use rustls_pki_types::PrivateKeyDer;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::error::{PEMError, X509Error};
@@ -27,6 +28,8 @@ use x509_parser::x509::AttributeTypeAndValue;
 const VALIDITY_S_MAX: i64 = 365 * 86_400;
 /// Tolerance for clock differences.
 const BACKDATE_S: i64 = 5 * 60;
+/// From this validity on, it includes the time by which the certificate is backdated. Source: upstream's `signer.go`.
+const LONG_VALIDITY_S: i64 = 8 * 3600;
 
 /// Tags of DER.
 const SEQUENCE: u8 = 0x30;
@@ -43,6 +46,8 @@ pub struct Signer {
     issuer: Issuer<'static, KeyPair>,
     /// Appended to each certificate, for clients that trust only the root CA.
     chain_pem: String,
+    /// The end of the CA's certificate; no certificate outlasts it.
+    not_after_s: i64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +78,8 @@ pub(super) enum SignError {
     Certificate(#[from] rcgen::Error),
     #[error("the certificate cannot be signed")]
     Subject,
+    #[error("the system has no random numbers")]
+    Random,
 }
 
 /// The content of a signing request.
@@ -95,7 +102,13 @@ impl Signer {
         let key = key_pair(&key).map_err(|error| format!("the CA's key: {error}"))?;
         let issuer = Issuer::from_ca_cert_pem(certificate_pem, key)
             .map_err(|error| format!("the CA's certificate: {error}"))?;
-        Ok(Signer { issuer, chain_pem: String::new() })
+        let not_after_s =
+            not_after_s(certificate_pem.as_bytes()).ok_or("the CA's certificate is unreadable")?;
+        Ok(Signer { issuer, chain_pem: String::new(), not_after_s })
+    }
+
+    pub(super) fn has_expired(&self, now_s: i64) -> bool {
+        self.not_after_s <= now_s
     }
 
     /// For an intermediate CA: adds its certificate to those that it signs.
@@ -113,15 +126,25 @@ impl Signer {
         let validity_s = request.spec().expiration_seconds().unwrap_or(VALIDITY_S_MAX).min(VALIDITY_S_MAX);
         let mut parameters = CertificateParams::default();
         parameters.subject_alt_names = requested.names;
-        parameters.is_ca = IsCa::NoCa;
+        parameters.is_ca = IsCa::ExplicitNoCa;
+        // rcgen would derive it from the key, which several certificates may share.
+        let serial = ring::rand::generate::<[u8; 16]>(&SystemRandom::new()).map_err(|_| SignError::Random)?;
+        parameters.serial_number = Some(serial.expose().to_vec().into());
         parameters.use_authority_key_identifier_extension = true;
         (parameters.key_usages, parameters.extended_key_usages) = usages(request);
-        set_validity(&mut parameters, now_s, validity_s);
+        let end_s = now_s + validity_s - if validity_s < LONG_VALIDITY_S { 0 } else { BACKDATE_S };
+        set_validity(&mut parameters, now_s - BACKDATE_S, end_s.min(self.not_after_s));
         let certificate = parameters.signed_by(&requested.key, &self.issuer)?;
         let certificate = with_subject(certificate.der(), &requested.subject, self.issuer.key())
             .ok_or(SignError::Subject)?;
         Ok(pem(&certificate) + &self.chain_pem)
     }
+}
+
+/// The end of the first certificate.
+pub(super) fn not_after_s(pem: &[u8]) -> Option<i64> {
+    let (_, pem) = parse_x509_pem(pem).ok()?;
+    Some(pem.parse_x509().ok()?.validity().not_after.timestamp())
 }
 
 /// Replaces the subject of a certificate and signs it again. rcgen allows only one value per attribute type, but every
@@ -204,11 +227,11 @@ fn pem(certificate: &[u8]) -> String {
     pem + "-----END CERTIFICATE-----\n"
 }
 
-fn set_validity(parameters: &mut CertificateParams, now_s: i64, validity_s: i64) {
+fn set_validity(parameters: &mut CertificateParams, begin_s: i64, end_s: i64) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let at = |unix_s: i64| epoch + Duration::from_secs(u64::try_from(unix_s).unwrap_or(0));
-    parameters.not_before = at(now_s - BACKDATE_S);
-    parameters.not_after = at(now_s + validity_s);
+    parameters.not_before = at(begin_s);
+    parameters.not_after = at(end_s);
 }
 
 fn usages(request: CertificateSigningRequest<'_>) -> (Vec<KeyUsagePurpose>, Vec<ExtendedKeyUsagePurpose>) {
@@ -337,5 +360,24 @@ mod tests {
             [GeneralName::DNSName(&long), GeneralName::IPAddress(&[10, 0, 0, 1])]
         );
         assert!(certificate.extended_key_usage().unwrap().unwrap().value.client_auth);
+        assert!(!certificate.basic_constraints().unwrap().unwrap().value.ca);
+    }
+
+    #[test]
+    fn a_certificate_has_its_own_serial_number_and_ends_with_its_ca() {
+        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        let request = STANDARD.encode(params.serialize_request(&key).unwrap().pem().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        set_validity(&mut params, 0, 100_000);
+        let signer = Signer::new(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap();
+        let mut serials = std::collections::BTreeSet::new();
+        for (wanted_s, end_s) in [(Some(600), 1600), (Some(28_800), 29_500), (None, 100_000)] {
+            let request = json!({"spec": {"request": request, "expirationSeconds": wanted_s}});
+            let pem = signer.sign(View::of(&request), 1000).unwrap();
+            assert_eq!(not_after_s(pem.as_bytes()), Some(end_s), "{wanted_s:?}");
+            let (_, pem) = parse_x509_pem(pem.as_bytes()).unwrap();
+            assert!(serials.insert(pem.parse_x509().unwrap().raw_serial().to_vec()));
+        }
+        assert_eq!([99_999, 100_000].map(|now_s| signer.has_expired(now_s)), [false, true]);
     }
 }
