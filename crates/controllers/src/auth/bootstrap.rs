@@ -33,15 +33,18 @@ fn decoded(token: BootstrapToken<'_>, field: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
+/// `None` if the token does not expire. As upstream, an invalid time counts as expired.
+fn end_s(token: BootstrapToken<'_>) -> Option<i64> {
+    token.data().get("expiration").filter(|text| !text.is_empty())?;
+    Some(decoded(token, "expiration").and_then(|text| time::parse_s(text.trim())).unwrap_or(0))
+}
+
 fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
     let mut plan = Plan::default();
     let token = context.cache.get::<BootstrapToken>(&key.namespace, &key.name);
     let Some(token) = token.filter(|_| &*key.namespace == "kube-system") else { return plan };
-    if token.data().get("expiration").is_none_or(str::is_empty) {
-        return plan;
-    }
-    // As upstream, an invalid time counts as expired.
-    match decoded(token, "expiration").and_then(|text| time::parse_s(text.trim())) {
+    match end_s(token) {
+        None => {}
         Some(end_s) if end_s > context.now.wall_s => plan.wake_in_s(end_s - context.now.wall_s),
         _ => plan.push(Action::delete(token)),
     }
@@ -51,12 +54,11 @@ fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
 /// Id and secret of a token that may be used for signing.
 fn signing(token: BootstrapToken<'_>, now_s: i64) -> Option<(String, String)> {
     let id = decoded(token, "token-id")?;
-    let ends_s = decoded(token, "expiration").and_then(|text| time::parse_s(text.trim()));
     let may_sign = decoded(token, "usage-bootstrap-signing").as_deref() == Some("true")
         && token.meta().name().strip_prefix("bootstrap-token-") == Some(&id)
         && !token.is_terminating()
-        && ends_s.is_none_or(|ends_s| ends_s > now_s);
-    Some((id, decoded(token, "token-secret")?)).filter(|_| may_sign)
+        && end_s(token).is_none_or(|end_s| end_s > now_s);
+    Some((id, decoded(token, "token-secret")?)).filter(|(_, secret)| may_sign && !secret.is_empty())
 }
 
 /// A JSON Web Signature without its content.
@@ -95,6 +97,10 @@ mod tests {
         let data = json!({"token-id": encoded("abcdef"), "token-secret": encoded("0123456789abcdef"),
             "usage-bootstrap-signing": encoded("true")});
         let place = json!({"name": "bootstrap-token-abcdef", "namespace": "kube-system"});
+        cluster.create(Kind::BootstrapToken, json!({"metadata": place, "data": data})).unwrap();
+        // Anybody could make a signature without a secret.
+        let data = json!({"token-id": encoded("public"), "usage-bootstrap-signing": encoded("true")});
+        let place = json!({"name": "bootstrap-token-public", "namespace": "kube-system"});
         cluster.create(Kind::BootstrapToken, json!({"metadata": place, "data": data})).unwrap();
         let content = "apiVersion: v1\nkind: Config\n";
         let place = json!({"name": "cluster-info", "namespace": "kube-public"});
