@@ -1,6 +1,7 @@
 //! Creates the service account `default` in every namespace, and the ConfigMap with the CA certificate with which pods
 //! verify the API server.
 
+use apimachinery::meta;
 use apimachinery::views::corev1::{ConfigMapMut, Namespace, ServiceAccount};
 use reconciler::object::RootCaConfigMap;
 use reconciler::prelude::*;
@@ -8,6 +9,7 @@ use serde_json::json;
 
 const ACCOUNT: &str = "default";
 const ROOT_CA: &str = "kube-root-ca.crt";
+const DESCRIPTION_KEY: &str = "kubernetes.io/description";
 const DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
 
 pub(crate) const CONTROLLER: Stateless = Stateless {
@@ -68,16 +70,20 @@ fn plan_root_certificate(pem: &str, context: &Context<'_>, key: &Key) -> Plan {
         return Plan::default();
     }
     let data = json!({"ca.crt": pem});
+    let is_described = |known: RootCaConfigMap<'_>| {
+        known.meta().annotation(DESCRIPTION_KEY).is_some_and(|text| !text.is_empty())
+    };
     match context.cache.get::<RootCaConfigMap>(&key.name, ROOT_CA) {
-        Some(known) if *known.data().json() == data => Plan::default(),
+        Some(known) if *known.data().json() == data && is_described(known) => Plan::default(),
         Some(known) => {
             let mut changed = known.to_json();
             ConfigMapMut::of(&mut changed).data().set_json(data);
+            meta::of_mut(&mut changed).set_annotation(DESCRIPTION_KEY, DESCRIPTION);
             Action::update(Kind::RootCaConfigMap, changed).into()
         }
         None => {
             let metadata = json!({"name": ROOT_CA, "namespace": *key.name,
-                                  "annotations": {"kubernetes.io/description": DESCRIPTION}});
+                                  "annotations": {DESCRIPTION_KEY: DESCRIPTION}});
             let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
             Action::create(Kind::RootCaConfigMap, map).into()
         }

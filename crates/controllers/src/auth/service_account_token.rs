@@ -1,4 +1,5 @@
-//! Deletes Secrets with service account tokens when their account is deleted, and old ones that are not used.
+//! Deletes Secrets with service account tokens when their account is deleted, and old ones that are not used. An account
+//! stops listing a token that has been deleted.
 //!
 //! Invariants: an account counts as deleted only after the API server has confirmed it, because the caches of Secrets
 //! and accounts are updated independently. Old tokens are deleted only if a kube-apiserver records the use of each.
@@ -7,7 +8,7 @@
 
 use std::time::Duration;
 
-use apimachinery::views::corev1::{ConfigMap, Pod, ServiceAccount};
+use apimachinery::views::corev1::{ConfigMap, Pod, ServiceAccount, ServiceAccountMut};
 use apimachinery::{Value, meta, time};
 use kubeclient::{Client, DeleteOptions, Error, Patch};
 use reconciler::Access;
@@ -26,11 +27,17 @@ const IDLE_S_MAX: i64 = 365 * DAY_S;
 const DAY_S: i64 = 86_400;
 const DAY: Duration = Duration::from_secs(86_400);
 
+/// Keys are Secrets, and `account/secret` for deleted ones.
 pub(crate) const CONTROLLER: Stateless = Stateless {
     name: "serviceaccount-token-controller",
     watches: &[Kind::ServiceAccountToken, Kind::ServiceAccount],
     affected: |cache, change, keys| match change.kind {
-        Kind::ServiceAccountToken => keys.push(change.key()),
+        Kind::ServiceAccountToken if change.new.is_some() => keys.push(change.key()),
+        Kind::ServiceAccountToken => {
+            let secret = change.meta();
+            let key = |account| Key::new(secret.namespace(), &format!("{account}/{}", secret.name()));
+            keys.extend(secret.annotation(ACCOUNT).map(key));
+        }
         _ if change.new.is_none() => {
             let account = change.meta();
             let secrets = cache.in_namespace::<ServiceAccountToken>(account.namespace());
@@ -39,7 +46,10 @@ pub(crate) const CONTROLLER: Stateless = Stateless {
         }
         _ => {}
     },
-    plan: plan_orphan,
+    plan: |context, key| match key.name.rsplit_once('/') {
+        Some((account, secret)) => plan_reference(context.cache, &key.namespace, account, secret),
+        None => plan_orphan(context, key),
+    },
 };
 
 pub(crate) const LEGACY_CLEANER: Stateless = Stateless {
@@ -52,6 +62,27 @@ pub(crate) const LEGACY_CLEANER: Stateless = Stateless {
     },
     plan: plan_legacy,
 };
+
+fn plan_reference(cache: &Cache, namespace: &str, account: &str, secret: &str) -> Plan {
+    if cache.contains(Kind::ServiceAccountToken, namespace, secret)
+        || !cache.contains(Kind::ServiceAccount, namespace, account)
+    {
+        return Plan::default();
+    }
+    let [namespace, account, secret] = [namespace, account, secret].map(str::to_owned);
+    // The cache has only the metadata of accounts.
+    Action::live("remove a deleted token from its account", move |client| async move {
+        let accounts = Kind::ServiceAccount.api_in(&client, &namespace);
+        let lists =
+            |found: &Value| ServiceAccount::of(found).secrets().iter().any(|known| known.name() == secret);
+        if let Some(mut found) = accounts.get_opt(&account).await?.filter(lists) {
+            ServiceAccountMut::of(&mut found).secrets().retain(|known| known.name() != secret);
+            accounts.update(&found).await?;
+        }
+        Ok(After::Change)
+    })
+    .into()
+}
 
 fn plan_orphan(context: &Context<'_>, key: &Key) -> Plan {
     let cache = context.cache;
