@@ -9,14 +9,8 @@ use reconciler::prelude::*;
 const ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
 /// Minimum and maximum number of nodes, and the seconds. The steps overlap, so that a single node more or less does not
 /// change them repeatedly.
-const STEPS: &[(usize, usize, i64)] = &[
-    (0, 100, 0),
-    (90, 500, 15),
-    (450, 1000, 30),
-    (900, 2000, 60),
-    (1800, 10_000, 300),
-    (9000, usize::MAX, 600),
-];
+const STEPS: &[(usize, usize, i64)] =
+    &[(0, 100, 0), (90, 500, 15), (450, 1000, 30), (900, 2000, 60), (1800, usize::MAX, 300)];
 
 pub(crate) const CONTROLLER: Stateless =
     Stateless { name: "ttl-controller", watches: &[Kind::Node], affected, plan };
@@ -75,7 +69,7 @@ mod tests {
             (Some(15), 95, 15),
             (Some(15), 89, 0),
             (Some(0), 5000, 300),
-            (Some(7), 10_001, 600),
+            (Some(7), 10_001, 300),
         ] {
             assert_eq!(seconds(known, nodes), expected, "{known:?} {nodes}");
         }
