@@ -3,7 +3,7 @@
 pub(crate) mod eviction;
 pub(crate) mod node_ipam;
 pub(crate) mod node_lifecycle;
-mod pending_events;
+pub(crate) mod pending_events;
 pub(crate) mod pod_gc;
 pub(crate) mod taint_eviction;
 pub(crate) mod ttl;

@@ -29,7 +29,7 @@ pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(auth::service_account::RootCaPublisher { pem: settings.root_ca_pem.clone() }),
         Box::new(auth::service_account_token::CONTROLLER),
         Box::new(auth::service_account_token::LEGACY_CLEANER),
-        Box::new(devices::device_taint_eviction::CONTROLLER),
+        Box::new(devices::device_taint_eviction::DeviceTaintEvictionController::default()),
         Box::new(devices::resource_claim::CONTROLLER),
         Box::new(lifecycle::garbage_collector::GarbageCollector::default()),
         Box::new(lifecycle::namespace::CONTROLLER),

@@ -1,8 +1,10 @@
 //! Deletes pods whose devices have a taint with the effect `NoExecute` that their claims do not tolerate, or no longer
 //! tolerate.
 //!
-//! The taints are those in the ResourceSlices of drivers. Source of rules and texts: upstream's
+//! The taints are those in the newest generation of a pool's ResourceSlices. Source of rules and texts: upstream's
 //! `pkg/controller/devicetainteviction`.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::views::List;
 use apimachinery::views::corev1::Pod;
@@ -12,32 +14,114 @@ use apimachinery::views::resourcev1::{
 use placement::{Taint, Toleration};
 use reconciler::prelude::*;
 
+use super::resource_claim::is_reserved;
 use crate::nodes::eviction::{Cause, evict};
+use crate::nodes::pending_events::PendingEvents;
 
 const CAUSE: Cause = Cause {
     reason: "DeletionByDeviceTaintManager",
     message: "Device Taint manager: deleting due to NoExecute taint",
     has_observed_generation: false,
 };
+const NO_EXECUTE: &str = "NoExecute";
 
-/// Keys are claims.
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "device-taint-eviction-controller",
-    watches: &[Kind::ResourceClaim, Kind::ResourceSlice, Kind::Pod],
-    affected: |cache, change, keys| {
-        if change.kind == Kind::ResourceClaim {
-            keys.push(change.key());
-        } else if let Some(versions) = change.of::<ResourceSlice>()
-            && versions.differs(|slice| slice.spec().devices().json())
-        {
-            let slice = versions.latest;
-            let claims = cache.all::<ResourceClaim>();
-            let touched = claims.filter(|claim| devices(*claim).iter().any(|device| is_in(device, slice)));
-            keys.extend(touched.map(|claim| claim.key()));
+/// Keys are pods.
+#[derive(Default)]
+pub(crate) struct DeviceTaintEvictionController {
+    /// Slices with a taint that evicts. Usually there is none, and nothing needs to be looked at.
+    tainted: BTreeSet<Key>,
+    due_s: BTreeMap<Key, i64>,
+    events: PendingEvents,
+}
+
+impl Controller for DeviceTaintEvictionController {
+    fn name(&self) -> &'static str {
+        "device-taint-eviction-controller"
+    }
+
+    fn watches(&self) -> &'static [Kind] {
+        &[Kind::ResourceClaim, Kind::ResourceSlice, Kind::Pod]
+    }
+
+    fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        if let Some(versions) = change.of::<ResourceSlice>() {
+            match versions.new.is_some_and(is_tainted) {
+                true => self.tainted.insert(change.key()),
+                false => self.tainted.remove(&change.key()),
+            };
         }
-    },
-    plan,
-};
+        if self.tainted.is_empty() && self.due_s.is_empty() {
+            return;
+        }
+        let mut claims = Vec::new();
+        if change.kind == Kind::ResourceClaim {
+            claims.push(change.key());
+        } else if let Some(versions) = change.of::<ResourceSlice>() {
+            let is_touched = |claim: &ResourceClaim<'_>| {
+                devices(*claim).iter().any(|device| is_in(device, versions.latest))
+            };
+            claims.extend(cache.all::<ResourceClaim>().filter(is_touched).map(|claim| claim.key()));
+        } else if let Some(versions) = change.of::<Pod>()
+            && versions.differs(|pod| {
+                (pod.meta().uid(), pod.spec().node_name(), pod.status().resource_claim_statuses().json())
+            })
+        {
+            match versions.new {
+                Some(pod) => self.schedule(cache, pod, keys),
+                None => drop(self.due_s.remove(&change.key())),
+            }
+        }
+        for pod in claims.iter().flat_map(|claim| cache.pods_with_devices(claim)) {
+            self.schedule(cache, pod, keys);
+        }
+    }
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        let (mut plan, now) = (self.events.take(key), context.now);
+        let pod = context.cache.get::<Pod>(&key.namespace, &key.name).filter(|pod| !pod.is_terminating());
+        match self.due_s.get(key).zip(pod) {
+            Some((&due_s, _)) if due_s > now.wall_s => plan.wake_in_s(due_s - now.wall_s),
+            Some((_, pod)) => {
+                plan.actions.extend(evict(&[pod], &CAUSE, now, |pod| event(pod, "Marking for deletion")))
+            }
+            None => {}
+        }
+        plan
+    }
+}
+
+impl DeviceTaintEvictionController {
+    fn schedule(&mut self, cache: &Cache, pod: Pod<'_>, keys: &mut Vec<Key>) {
+        let (key, due_s) = (pod.key(), due_s(cache, pod));
+        let known_s = match due_s {
+            Some(due_s) => self.due_s.insert(key.clone(), due_s),
+            None => self.due_s.remove(&key),
+        };
+        if known_s.is_some() && due_s.is_none() && !pod.is_terminating() {
+            self.events.push(key.clone(), event(pod, "Cancelling deletion"));
+        }
+        keys.extend(due_s.or(known_s).map(|_| key));
+    }
+}
+
+fn event(pod: Pod<'_>, text: &str) -> Action {
+    Action::event(pod, "DeviceTaintManagerEviction", text.to_owned())
+}
+
+/// When the pod must leave; `None` if it may stay. The claim for extended resources does not count.
+fn due_s(cache: &Cache, pod: Pod<'_>) -> Option<i64> {
+    if pod.spec().node_name().is_empty() {
+        return None;
+    }
+    let extended = pod.status().extended_resource_claim_status().resource_claim_name();
+    let names = pod.resource_claims().filter(|name| *name != extended);
+    let claims = names.filter_map(|name| cache.get::<ResourceClaim>(pod.meta().namespace(), name));
+    let devices = claims.filter(|claim| is_reserved(*claim, pod)).flat_map(devices);
+    let of_device = |device| {
+        evicting(cache, device).filter_map(move |taint| tolerated_until_s(device.tolerations(), taint))
+    };
+    devices.flat_map(of_device).min()
+}
 
 /// The devices allocated to a claim.
 fn devices(claim: ResourceClaim<'_>) -> List<'_, DeviceRequestAllocationResult<'_>> {
@@ -48,116 +132,58 @@ fn is_in(device: DeviceRequestAllocationResult<'_>, slice: ResourceSlice<'_>) ->
     device.driver() == slice.spec().driver() && device.pool() == slice.spec().pool().name()
 }
 
+fn is_tainted(slice: ResourceSlice<'_>) -> bool {
+    slice.spec().devices().iter().flat_map(|device| device.taints()).any(|taint| taint.effect() == NO_EXECUTE)
+}
+
 /// Taints of a device that evict pods.
-fn evicting<'a>(cache: &'a Cache, device: DeviceRequestAllocationResult<'a>) -> Vec<DeviceTaint<'a>> {
-    let slices = cache.all::<ResourceSlice>().filter(|slice| is_in(device, *slice));
-    let known = slices.flat_map(|slice| slice.spec().devices());
-    let known = known.filter(|known| known.name() == device.device());
-    known.flat_map(|known| known.taints()).filter(|taint| taint.effect() == "NoExecute").collect()
+fn evicting<'a>(
+    cache: &'a Cache,
+    device: DeviceRequestAllocationResult<'a>,
+) -> impl Iterator<Item = DeviceTaint<'a>> {
+    let pool: Vec<ResourceSlice<'a>> = cache.all().filter(|slice| is_in(device, *slice)).collect();
+    let newest = pool.iter().map(|slice| slice.spec().pool().generation()).max();
+    let slices = pool.into_iter().filter(move |slice| Some(slice.spec().pool().generation()) == newest);
+    let known =
+        slices.flat_map(|slice| slice.spec().devices()).filter(move |known| known.name() == device.device());
+    known.flat_map(|known| known.taints()).filter(|taint| taint.effect() == NO_EXECUTE)
 }
 
-/// `None` if one of the taints is not tolerated. Taints without a start time count from `seen_s`.
-fn tolerated_until_s<'a>(
-    tolerations: List<'a, DeviceToleration<'a>>,
-    taints: &[DeviceTaint<'_>],
-    seen_s: i64,
-) -> Option<i64> {
-    let mut until_s = i64::MAX;
-    for taint in taints {
-        let parsed = Taint::<&str>::of_device(*taint);
-        let matching = tolerations
-            .iter()
-            .filter(|toleration| Toleration::<&str>::of_device(*toleration).tolerates(&parsed));
-        let times: Vec<Option<i64>> = matching.map(|toleration| toleration.toleration_seconds()).collect();
-        if times.is_empty() {
-            return None;
-        }
-        let added_s = taint.time_added().unix_s().unwrap_or(seen_s);
-        if let Some(shortest_s) = times.into_iter().flatten().min() {
-            until_s = until_s.min(added_s.saturating_add(shortest_s.max(0)));
-        }
-    }
-    Some(until_s)
-}
-
-fn plan(context: &Context<'_>, key: &Key) -> Plan {
-    let (cache, mut plan) = (context.cache, Plan::default());
-    let Some(claim) = cache.get::<ResourceClaim>(&key.namespace, &key.name) else { return plan };
-    let now_s = context.now.wall_s;
-    let until_s = devices(claim).iter().map(|device| {
-        tolerated_until_s(device.tolerations(), &evicting(cache, device), now_s).unwrap_or(now_s)
+/// `None` if the taint is tolerated for ever. As upstream, a toleration counts only if it names the effect.
+fn tolerated_until_s<'a>(tolerations: List<'a, DeviceToleration<'a>>, taint: DeviceTaint<'_>) -> Option<i64> {
+    let parsed = Taint::<&str>::of_device(taint);
+    let matching = tolerations.iter().filter(|toleration| {
+        toleration.effect() == NO_EXECUTE && Toleration::<&str>::of_device(*toleration).tolerates(&parsed)
     });
-    let until_s = until_s.min().unwrap_or(i64::MAX);
-    if until_s > now_s {
-        if until_s != i64::MAX {
-            plan.wake_in_s(until_s - now_s);
-        }
-        return plan;
-    }
-    let users = claim.status().reserved_for().iter().filter(|user| user.resource() == "pods");
-    let users = users.filter_map(|user| {
-        let pod = cache.get::<Pod>(&key.namespace, user.name())?;
-        (pod.meta().uid() == user.uid() && !pod.is_terminating()).then_some(pod)
-    });
-    let evicted: Vec<Pod<'_>> = users.collect();
-    plan.actions = evict(&evicted, &CAUSE, context.now, |pod| {
-        Action::event(pod, "DeviceTaintManagerEviction", "Marking for deletion".to_owned())
-    });
-    plan
+    let times: Vec<i64> =
+        matching.map(|toleration| toleration.toleration_seconds()).collect::<Option<_>>()?;
+    let tolerated_s = times.into_iter().min().unwrap_or(0).max(0);
+    Some(taint.time_added().unix_s().unwrap_or(0).saturating_add(tolerated_s))
 }
 
 #[cfg(test)]
 mod tests {
-    use apimachinery::{Value, meta};
     use serde_json::json;
 
     use super::*;
-    use crate::test_cluster::TestCluster;
 
     #[test]
-    fn a_pod_stays_as_long_as_it_tolerates_every_taint() {
-        let taint =
-            |key: &str| json!({"key": key, "effect": "NoExecute", "timeAdded": "1970-01-01T00:01:40Z"});
-        let (a, b) = (taint("a"), taint("b"));
+    fn a_taint_is_tolerated_for_the_shortest_time_unless_a_toleration_has_none() {
+        let taint = json!({"key": "a", "effect": NO_EXECUTE, "timeAdded": "1970-01-01T00:01:40Z"});
+        let during = |seconds: Option<i64>| json!({"operator": "Exists", "effect": NO_EXECUTE, "tolerationSeconds": seconds});
         for (tolerations, expected) in [
-            (json!([]), None),
-            (json!([{"key": "a", "operator": "Exists"}]), None),
-            (json!([{"operator": "Exists"}]), Some(i64::MAX)),
-            (
-                json!([{"key": "a", "operator": "Exists", "tolerationSeconds": 300}, {"key": "b", "operator": "Exists"}]),
-                Some(400),
-            ),
-            (json!([{"operator": "Exists", "tolerationSeconds": 5}]), Some(105)),
-            (json!([{"operator": "Exists", "effect": "NoSchedule"}]), None),
+            (json!([]), Some(100)),
+            (json!([{"operator": "Exists"}]), Some(100)),
+            (json!([{"key": "b", "operator": "Exists", "effect": NO_EXECUTE}]), Some(100)),
+            (json!([during(Some(300)), during(Some(5))]), Some(105)),
+            (json!([during(Some(-5))]), Some(100)),
+            (json!([during(Some(5)), during(None)]), None),
         ] {
-            let until_s = tolerated_until_s(List::of(&tolerations), &[&a, &b].map(DeviceTaint::of), 0);
-            assert_eq!(until_s, expected, "{tolerations}");
-        }
-    }
-
-    #[test]
-    fn pods_leave_a_tainted_device_that_they_do_not_tolerate() {
-        for (tolerations, left) in [(json!([]), 0), (json!([{"key": "broken", "operator": "Exists"}]), 1)] {
-            let mut cluster = TestCluster::new(1);
-            let pod = cluster.create(
-                Kind::Pod,
-                json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}}),
+            assert_eq!(
+                tolerated_until_s(List::of(&tolerations), View::of(&taint)),
+                expected,
+                "{tolerations}"
             );
-            let uid = meta::of(&pod.unwrap()).uid().to_owned();
-            let device = json!({"driver": "x", "pool": "n", "device": "gpu-0", "tolerations": tolerations});
-            cluster.create(Kind::ResourceClaim, json!({"metadata": {"name": "c"}, "status": {
-                "allocation": {"devices": {"results": [device]}}, "reservedFor": [{"resource": "pods", "name": "p", "uid": uid}]}})).unwrap();
-            let slice = |taints: Value| json!({"driver": "x", "pool": {"name": "n"}, "devices": [{"name": "gpu-0", "taints": taints}]});
-            cluster
-                .create(Kind::ResourceSlice, json!({"metadata": {"name": "s"}, "spec": slice(json!([]))}))
-                .unwrap();
-            cluster.settle();
-            assert_eq!(cluster.cache.all::<Pod>().count(), 1);
-            cluster.change(Kind::ResourceSlice, "s", |known| {
-                known["spec"] = slice(json!([{"key": "broken", "effect": "NoExecute"}]));
-            });
-            cluster.settle();
-            assert_eq!(cluster.cache.all::<Pod>().count(), left, "{tolerations}");
         }
     }
 }

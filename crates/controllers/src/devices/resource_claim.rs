@@ -14,6 +14,7 @@ use apimachinery::views::resourcev1::{
 };
 use apimachinery::{Value, meta};
 use kubeclient::{Client, Error};
+use reconciler::Verb;
 use reconciler::object::copy_labels_and_annotations;
 use reconciler::prelude::*;
 use reconciler::{PendingWrite, Versions};
@@ -69,7 +70,7 @@ fn is_over(pod: Pod<'_>) -> bool {
     pod.is_finished() || pod.is_terminating() && pod.spec().node_name().is_empty()
 }
 
-fn is_reserved(claim: ResourceClaim<'_>, pod: Pod<'_>) -> bool {
+pub(super) fn is_reserved(claim: ResourceClaim<'_>, pod: Pod<'_>) -> bool {
     claim.status().reserved_for().iter().any(|user| user.uid() == pod.meta().uid())
 }
 
@@ -101,17 +102,27 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
                     None => statuses.push(entry),
                 }
             }
-            None => match context.cache.get::<ResourceClaimTemplate>(&key.namespace, template) {
-                Some(template) => {
-                    plan.push(Action::create(Kind::ResourceClaim, from_template(template, pod, name)))
-                }
-                None => {
+            None => {
+                let failed = |why: String| {
+                    Action::warning(
+                        pod,
+                        "FailedResourceClaimCreation",
+                        format!("PodResourceClaim {name}: {why}"),
+                    )
+                };
+                let Some(found) = context.cache.get::<ResourceClaimTemplate>(&key.namespace, template) else {
                     let why = format!("resourceclaimtemplate.resource.k8s.io \"{template}\" not found");
-                    let why =
-                        format!("PodResourceClaim {name}: resource claim template \"{template}\": {why}");
-                    plan.push(Action::warning(pod, "FailedResourceClaimCreation", why));
+                    plan.push(failed(format!("resource claim template \"{template}\": {why}")));
+                    // The status names all claims of the pod, or none.
+                    return plan;
+                };
+                let refusal =
+                    context.failure.filter(|failure| failure.verb == Verb::Create && !failure.conflict);
+                if let Some(refusal) = refusal.filter(|_| plan.is_idle()) {
+                    plan.push(failed(format!("create ResourceClaim : {}", refusal.message)));
                 }
-            },
+                plan.push(Action::create(Kind::ResourceClaim, from_template(found, pod, name)));
+            }
         }
     }
     if statuses != pod.status().resource_claim_statuses().as_slice() {
@@ -119,9 +130,9 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
         PodMut::of(&mut changed).status().resource_claim_statuses().set_json(json!(statuses));
         plan.push(Action::status(Kind::Pod, changed));
     }
-    // The scheduler reserves claims for the pods that it places.
+    // The scheduler reserves claims for the pods that it places. As upstream, a missing claim holds up the later ones.
     if !pod.spec().node_name().is_empty() && !pod.is_finished() {
-        for claim in pod.resource_claims().filter_map(claim) {
+        for claim in pod.resource_claims().map_while(claim) {
             if claim.status().allocation().is_set() && !is_reserved(claim, pod) {
                 let user = json!({"resource": "pods", "name": &*key.name, "uid": pod.meta().uid()});
                 let mut reserved = claim.to_json();

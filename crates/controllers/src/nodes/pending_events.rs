@@ -6,15 +6,15 @@ use parking_lot::Mutex;
 use reconciler::prelude::*;
 
 #[derive(Default)]
-pub(super) struct PendingEvents(Mutex<BTreeMap<Key, Vec<Action>>>);
+pub(crate) struct PendingEvents(Mutex<BTreeMap<Key, Vec<Action>>>);
 
 impl PendingEvents {
-    pub(super) fn push(&mut self, key: Key, event: Action) {
+    pub(crate) fn push(&mut self, key: Key, event: Action) {
         self.0.get_mut().entry(key).or_default().push(event);
     }
 
     /// A plan that begins with the events of the key.
-    pub(super) fn take(&self, key: &Key) -> Plan {
+    pub(crate) fn take(&self, key: &Key) -> Plan {
         self.0.lock().remove(key).unwrap_or_default().into()
     }
 }
