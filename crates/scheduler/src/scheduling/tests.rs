@@ -5,6 +5,7 @@
 mod server;
 
 use http::Method;
+use http_body_util::BodyExt as _;
 use kubeclient::{Body, BoxError, LocalService, Transport, full_body};
 use serde_json::{Value, json};
 
@@ -312,23 +313,58 @@ async fn extend(request: http::Request<Body>) -> Result<http::Response<Body>, Bo
     Ok(http::Response::new(full_body(answer.to_string())))
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_extender_filters_nodes_and_binds() {
-    let mut server = Server::start();
+fn with_extender(service: LocalService, node_cache_capable: bool) -> Config {
     let mut config = Config::default();
     config.settings.extenders = vec![Extender {
         url: "http://extender/v1".to_owned(),
         path: "/v1".to_owned(),
-        client: Client::new(Transport::local(LocalService::new(tower::service_fn(extend))), "test/1.0"),
+        client: Client::new(Transport::local(service), "test/1.0"),
         filter_verb: "filter".to_owned(),
         prioritize_verb: String::new(),
         preempt_verb: String::new(),
-        bind_verb: "bind".to_owned(),
+        bind_verb: if node_cache_capable { "bind" } else { "" }.to_owned(),
         weight: 1,
-        node_cache_capable: true,
+        node_cache_capable,
         resources: Vec::new(),
         ignorable: false,
     }];
+    config
+}
+
+/// The extender accepts the nodes that have an annotation.
+async fn keep_annotated(request: http::Request<Body>) -> Result<http::Response<Body>, BoxError> {
+    let mut arguments: Value = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
+    arguments["Nodes"]["items"]
+        .as_array_mut()
+        .unwrap()
+        .retain(|node| node["metadata"]["annotations"].is_object());
+    Ok(http::Response::new(full_body(
+        json!({"Nodes": arguments["Nodes"], "FailedNodes": {"n1": "no cards"}}).to_string(),
+    )))
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extender_sees_the_current_annotations_of_a_node() {
+    let mut server = Server::start();
+    let config = with_extender(LocalService::new(tower::service_fn(keep_annotated)), false);
+    let term = server.term_with(&PendingBindings::default(), config);
+    let mut node = node("n1", true);
+    let (nodes, _pods) = server.answer_watches(&[node.clone()], &[pod("a", 2, None)]).await;
+    server
+        .expect_request(&format!("condition of a: {}", FULL.replace("Insufficient cpu", "no cards")))
+        .await
+        .answer(200, json!({}));
+    (node["metadata"]["annotations"], node["metadata"]["resourceVersion"]) =
+        (json!({"cards": "2"}), json!("3"));
+    nodes.send(event("MODIFIED", node)).unwrap();
+    server.expect_request("bind a to n1").await.answer(201, json!({}));
+    term.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extender_filters_nodes_and_binds() {
+    let mut server = Server::start();
+    let config = with_extender(LocalService::new(tower::service_fn(extend)), true);
     let term = server.term_with(&PendingBindings::default(), config);
     let nodes = [node("n1", true), node("n2", true)];
     let (_nodes, pods) = server.answer_watches(&nodes, &[pod("a", 2, None)]).await;

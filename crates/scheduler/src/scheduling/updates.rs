@@ -28,7 +28,9 @@ impl Scheduling {
             }
             (Source::Pods, InformerEvent::Deleted { object }) => self.pod_deleted(&object),
             (Source::Nodes, InformerEvent::Applied { object, old, .. }) => {
-                if old.is_none_or(|old| node_differs(View::of(&old), View::of(&object))) {
+                // An extender may read any part of a node; those for devices keep their state in annotations.
+                let has_extenders = !self.extenders.is_empty();
+                if has_extenders || old.is_none_or(|old| node_differs(View::of(&old), View::of(&object))) {
                     let change = self.cluster.update_node(&object);
                     self.node_changed(meta::of(&object).name(), change);
                 }
