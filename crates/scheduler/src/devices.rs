@@ -47,6 +47,9 @@ pub(crate) struct Devices {
 
 type Key = (String, String);
 
+/// Most subrequests that the API allows in `firstAvailable`.
+const ALTERNATIVES_MAX: i64 = 8;
+
 #[derive(Debug)]
 struct Assumed {
     claim: Arc<DeviceClaim>,
@@ -157,6 +160,23 @@ impl DeviceClaim {
         (self.namespace.clone(), self.name.clone())
     }
 
+    /// Higher if earlier alternatives of its requests get devices. `is_chosen` takes `request/alternative`.
+    fn score(&self, is_chosen: impl Fn(&str) -> bool) -> i64 {
+        let of_request = |request: resourcev1::DeviceRequest<'_>| {
+            let mut scored = request.first_available().iter().zip((1..=ALTERNATIVES_MAX).rev());
+            let chosen = scored
+                .find(|(alternative, _)| is_chosen(&format!("{}/{}", request.name(), alternative.name())));
+            chosen.map_or(0, |(_, score)| score)
+        };
+        self.view().spec().devices().requests().iter().map(of_request).sum()
+    }
+
+    /// The score of the devices that it has.
+    pub(crate) fn allocated_score(&self) -> i64 {
+        let results = self.view().status().allocation().devices().results();
+        self.score(|name| results.iter().any(|result| result.request() == name))
+    }
+
     /// The claim without its devices, if no other pod uses them.
     pub(crate) fn deallocated(&self, pod: &Pod) -> Option<Arc<Value>> {
         if !self.view().status().reserved_for().iter().all(|consumer| consumer.uid() == &*pod.uid) {
@@ -205,6 +225,14 @@ fn preparation(claim: resourcev1::ResourceClaim<'_>) -> Progress<DeviceBindingEr
 impl DevicePlan {
     pub(crate) fn is_empty(&self) -> bool {
         self.claims.is_empty()
+    }
+
+    /// Whether a stored claim has a device that its driver must prepare before the binding.
+    pub(crate) fn has_binding_conditions(&self) -> bool {
+        let claims = self.claims.iter().map(|planned| resourcev1::ResourceClaim::of(&planned.object));
+        claims
+            .flat_map(|claim| claim.status().allocation().devices().results())
+            .any(|result| !result.binding_conditions().is_empty())
     }
 
     /// Adds a claim unless it is reserved for the pod already.

@@ -35,7 +35,7 @@ use crate::cycle::{Attempt, Cycle, Nomination, Outcome};
 use crate::events::Event;
 use crate::extender::Extender;
 use crate::monitor::Monitor;
-use crate::plugins::{Plan, Plugin};
+use crate::plugins::{DynamicResources, Plan, Plugin};
 use crate::pod::{Pod, PodUid};
 use crate::profile::Profile;
 use crate::queue::{Queue, Ready};
@@ -222,11 +222,19 @@ impl Scheduling {
         }
         let Some(ready) = self.queue.pop() else { return false };
         let began = Instant::now();
-        if let Some(cycle) = self.cycle(&ready.pod).await {
+        if self.lacks_claims(&ready.pod) {
+            // As in kube-scheduler, it has not failed: claims are usually made a moment after their pod.
+            self.queue.unschedulable(&ready.pod.uid, &[DynamicResources.name()], false, self.now_ms());
+        } else if let Some(cycle) = self.cycle(&ready.pod).await {
             self.monitor.decided(began.elapsed());
             self.record_decision(ready, cycle, began);
         }
         true
+    }
+
+    fn lacks_claims(&self, pod: &Pod) -> bool {
+        self.cluster.devices.of_pod(pod).is_err()
+            && self.profile_of(pod).is_some_and(Profile::has_dynamic_resources)
     }
 
     async fn cycle(&mut self, pod: &Pod) -> Option<Cycle> {

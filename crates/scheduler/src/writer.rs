@@ -355,6 +355,11 @@ impl Writer {
         self.event(pod, None, EventType::Warning, "FailedScheduling", "Scheduling", &note);
     }
 
+    pub(crate) fn report_binding_conditions(&self, pod: &Pod, node: &str) {
+        let note = format!("waiting for binding conditions for device on node {node}");
+        self.event(pod, None, EventType::Normal, "BindingConditionsPending", "Scheduling", &note);
+    }
+
     fn event(
         &self,
         pod: &Pod,

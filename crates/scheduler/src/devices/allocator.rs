@@ -6,16 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::capacity::Amounts;
 use super::pools::Pools;
-use super::requests::{Alternative, Class};
+use super::requests::Class;
 use super::search::{AllocationFailure, Chosen, STEPS_MAX, choose};
 use super::usage::Usage;
 use super::{DeviceClaim, DevicePlan, Devices, allocation};
 use crate::node::{Node, NodeId};
 use crate::pod::Pod;
 use crate::rejection::Rejection;
-
-/// Most subrequests that the API allows in `firstAvailable`.
-const ALTERNATIVES_MAX: i64 = 8;
 
 type Found<'a> = Result<Arc<[Chosen<'a>]>, AllocationFailure>;
 
@@ -84,22 +81,12 @@ impl<'a> Allocator<'a> {
     /// Prefers nodes that satisfy requests with earlier alternatives.
     pub(crate) fn score(&self, node: &Node) -> i64 {
         let Ok(chosen) = self.find(node) else { return 0 };
-        let mut score = 0;
-        for (position, claim) in self.claims.iter().enumerate() {
-            for (number, request) in
-                claim.requests.iter().enumerate().filter(|(_, request)| request.is_prioritized)
-            {
-                let mut of_request =
-                    chosen.iter().filter(|chosen| (chosen.claim, chosen.request) == (position, number));
-                let taken = of_request.next().and_then(|chosen| {
-                    let is_taken = |alternative: &Alternative| std::ptr::eq(alternative, chosen.alternative);
-                    request.alternatives.iter().position(is_taken)
-                });
-                let rank = taken.and_then(|taken| i64::try_from(taken).ok());
-                score += rank.map_or(0, |rank| ALTERNATIVES_MAX - rank);
-            }
-        }
-        score
+        let of_claim = |(position, claim): (usize, &&DeviceClaim)| {
+            claim.score(|name| {
+                chosen.iter().any(|chosen| chosen.claim == position && chosen.alternative.full_name == name)
+            })
+        };
+        self.claims.iter().enumerate().map(of_claim).sum()
     }
 
     /// Adds the claims with their devices on the node to the plan.

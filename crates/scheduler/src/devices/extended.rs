@@ -59,6 +59,19 @@ impl Devices {
         class.map(|class| &*class.name)
     }
 
+    /// How many devices provide an extended resource on the node, and how many of them are allocated.
+    pub(crate) fn offered_and_used(&self, resource: &str, node: &Node) -> Option<(i64, i64)> {
+        let class = self.classes.get(self.provides(resource)?)?;
+        let (mut offered, mut used) = (0, 0);
+        for (_, device) in self.pools().offers(node).into_iter().flat_map(|offer| offer.devices) {
+            if class.selectors.iter().all(|selector| selector.selects(device).unwrap_or(false)) {
+                offered += 1;
+                used += i64::from(self.usage.is_exclusive(&device.id) || self.usage.is_shared(&device.id));
+            }
+        }
+        Some((offered, used))
+    }
+
     pub(crate) fn extended<'a>(&'a self, pod: &'a Pod) -> Option<Extended<'a>> {
         let wanted = pod.requests.needed.scalar.iter().filter(|(_, amount)| **amount > 0);
         let resources = wanted.filter_map(|(name, _)| Some((name.as_str(), self.provides(name)?)));

@@ -323,3 +323,13 @@ fn a_claim_for_extended_resources_holds_its_devices_under_both_names() {
     assert_eq!(cluster.devices.delete(DeviceKind::Claim, &outdated.unwrap()), ClaimChange::Freed);
     assert_eq!(place(&cluster, "app").unwrap().0, "n1");
 }
+
+#[test]
+fn a_claim_with_devices_scores_by_the_alternatives_that_it_has_got() {
+    let alternatives = json!([{"name": "a"}, {"name": "b"}]);
+    let requests =
+        json!([{"name": "r", "firstAvailable": alternatives}, {"name": "s", "firstAvailable": alternatives}]);
+    let results = json!([{"request": "r/b"}, {"request": "r/b"}, {"request": "s/a"}]);
+    let claim = json!({"spec": {"devices": {"requests": requests}}, "status": {"allocation": {"devices": {"results": results}}}});
+    assert_eq!(DeviceClaim::parse(&Arc::new(claim)).allocated_score(), 7 + 8);
+}

@@ -6,6 +6,7 @@
 //! `50 + (50 + balance(with the pod) − balance(without it)) / 2`, in integers; unchanged balance gives 75.
 
 use crate::cluster::Cluster;
+use crate::devices::Devices;
 use crate::events::Event;
 use crate::node::Node;
 use crate::plugins::resource_weights::{Usage, WeightedResource};
@@ -22,6 +23,7 @@ pub(crate) struct BalancedAllocation {
 struct State<'a> {
     resources: &'a [WeightedResource],
     pod: &'a Pod,
+    devices: &'a Devices,
 }
 
 impl Plugin for BalancedAllocation {
@@ -29,8 +31,9 @@ impl Plugin for BalancedAllocation {
         "NodeResourcesBalancedAllocation"
     }
 
-    fn prepare<'a>(&'a self, pod: &'a Pod, _cluster: &'a Cluster) -> Result<Prepared<'a>, Rejection> {
-        Ok(Prepared::new(State { resources: &self.resources, pod }).filters_if(false))
+    fn prepare<'a>(&'a self, pod: &'a Pod, cluster: &'a Cluster) -> Result<Prepared<'a>, Rejection> {
+        Ok(Prepared::new(State { resources: &self.resources, pod, devices: &cluster.devices })
+            .filters_if(false))
     }
 
     fn should_requeue(&self, _pod: &Pod, _event: &Event<'_>) -> bool {
@@ -50,8 +53,9 @@ impl<'a> CycleState<'a> for State<'a> {
 
     fn score(&self, node: &Node) -> i64 {
         let usages = self.resources.iter();
-        let mut usages =
-            usages.filter_map(|resource| resource.usage(&self.pod.requests.needed, node, &node.requested));
+        let mut usages = usages.filter_map(|resource| {
+            resource.usage(&self.pod.requests.needed, node, &node.requested, self.devices)
+        });
         let (without, with) = match (usages.next(), usages.next()) {
             (Some(first), Some(second)) => match usages.next() {
                 None => (

@@ -103,7 +103,9 @@ impl<'a> CycleState<'a> for State<'a> {
     }
 
     fn score(&self, node: &Node) -> i64 {
-        self.allocator.as_ref().map_or(0, |allocator| allocator.score(node))
+        let Some(allocator) = &self.allocator else { return 0 };
+        // The same on all nodes, but the scores are scaled by the highest.
+        allocator.score(node) + self.allocated.iter().map(|claim| claim.allocated_score()).sum::<i64>()
     }
 
     fn normalize(&self, scores: &mut [i64]) {

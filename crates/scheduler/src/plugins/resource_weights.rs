@@ -1,5 +1,6 @@
 //! Which resources the resource scores look at, with their weights.
 
+use crate::devices::Devices;
 use crate::node::Node;
 use crate::resources::Resources;
 
@@ -57,15 +58,27 @@ impl WeightedResource {
 
     /// `None` if the resource is left out: the node has none of it, or it is an extended one that the pod does not
     /// want. `used` are the node's sums that count.
-    pub(super) fn usage(&self, pod: &Resources, node: &Node, used: &Resources) -> Option<Usage> {
+    pub(super) fn usage(
+        &self,
+        pod: &Resources,
+        node: &Node,
+        used: &Resources,
+        devices: &Devices,
+    ) -> Option<Usage> {
         let wanted = self.resource_name.of(pod);
         let offered = self.resource_name.of(&node.allocatable);
-        if offered == 0 || (wanted == 0 && matches!(self.resource_name, ResourceName::Scalar(_))) {
-            return None;
-        }
-        // Requests for ephemeral storage have no default.
-        let used = if self.resource_name == ResourceName::EphemeralStorage { &node.requested } else { used };
-        let used = self.resource_name.of(used);
-        Some(Usage { weight: self.weight, offered, used, used_with_pod: used.saturating_add(wanted) })
+        let (offered, used) = match &self.resource_name {
+            ResourceName::Scalar(_) if wanted == 0 => return None,
+            ResourceName::Scalar(name) if offered == 0 => devices.offered_and_used(name, node)?,
+            // Requests for ephemeral storage have no default.
+            ResourceName::EphemeralStorage => (offered, node.requested.ephemeral_storage_bytes),
+            name => (offered, name.of(used)),
+        };
+        (offered != 0).then(|| Usage {
+            weight: self.weight,
+            offered,
+            used,
+            used_with_pod: used.saturating_add(wanted),
+        })
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use crate::cluster::Cluster;
+use crate::devices::Devices;
 use crate::events::Event;
 use crate::node::Node;
 use crate::plugins::resource_weights::{Usage, WeightedResource};
@@ -46,6 +47,7 @@ struct State<'a> {
     pod: &'a Pod,
     /// Extended resources that devices provide where nodes do not offer them (DynamicResources).
     by_devices: Vec<&'a str>,
+    devices: &'a Devices,
 }
 
 impl Plugin for ResourcesFit {
@@ -56,7 +58,7 @@ impl Plugin for ResourcesFit {
     fn prepare<'a>(&'a self, pod: &'a Pod, cluster: &'a Cluster) -> Result<Prepared<'a>, Rejection> {
         let names = pod.requests.needed.scalar.keys().map(String::as_str);
         let by_devices = names.filter(|name| cluster.devices.provides(name).is_some()).collect();
-        Ok(Prepared::new(State { plugin: self, pod, by_devices }))
+        Ok(Prepared::new(State { plugin: self, pod, by_devices, devices: &cluster.devices }))
     }
 
     fn should_requeue(&self, pod: &Pod, event: &Event<'_>) -> bool {
@@ -66,7 +68,7 @@ impl Plugin for ResourcesFit {
             Event::Devices => return !pod.requests.needed.scalar.is_empty(),
             other => other.node(|change| change.allocatable),
         };
-        let state = State { plugin: self, pod, by_devices: Vec::new() };
+        let state = State { plugin: self, pod, by_devices: Vec::new(), devices: &Devices::default() };
         node.is_some_and(|node| match state.filter(node) {
             Ok(()) => true,
             Err(rejection) => rejection.kind == RejectionKind::Resolvable && node.has_victims_for(pod),
@@ -137,7 +139,8 @@ impl<'a> CycleState<'a> for State<'a> {
     fn score(&self, node: &Node) -> i64 {
         let used = &node.requested_for_scoring;
         let resources = self.plugin.resources.iter();
-        let usages = resources.filter_map(|resource| resource.usage(&self.pod.requests.scored, node, used));
+        let usages = resources
+            .filter_map(|resource| resource.usage(&self.pod.requests.scored, node, used, self.devices));
         let (mut sum, mut weights) = (0, 0);
         for usage in usages {
             let score = self.plugin.strategy.score(&usage);

@@ -44,6 +44,9 @@ impl Scheduling {
         let Some(reservation) = self.reservations.get_mut(&pod.uid) else { return };
         match result {
             Ok(()) => {
+                if written.devices.has_binding_conditions() {
+                    self.writer.report_binding_conditions(pod, &reservation.node);
+                }
                 reservation.written = Some(written);
                 self.check_reservations();
             }
