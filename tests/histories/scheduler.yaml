@@ -28,6 +28,14 @@ profiles:
           defaultConstraints:
             - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule}
             - {maxSkew: 2, topologyKey: rack, whenUnsatisfiable: ScheduleAnyway}
+  # For the family `devices`. kube-scheduler crashes if it balances a resource that devices provide.
+  - schedulerName: packing-gpus
+    pluginConfig:
+      - name: NodeResourcesFit
+        args:
+          scoringStrategy:
+            type: MostAllocated
+            resources: [{name: cpu}, {name: example.com/gpu, weight: 2}]
   - schedulerName: ratio
     plugins:
       postFilter:

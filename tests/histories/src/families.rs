@@ -5,6 +5,7 @@ mod autoscaler;
 mod cron_job;
 mod daemon_set;
 mod deployment;
+mod devices;
 mod disruption;
 mod endpoints;
 mod garbage;
@@ -13,6 +14,7 @@ mod namespace;
 mod node;
 mod quota;
 mod replica_set;
+mod resource_claim;
 mod scheduler;
 mod stateful_set;
 mod volume;
@@ -30,6 +32,7 @@ pub(crate) const ALL: &[&Family] = &[
     &cron_job::FAMILY,
     &daemon_set::FAMILY,
     &deployment::FAMILY,
+    &devices::FAMILY,
     &disruption::FAMILY,
     &endpoints::FAMILY,
     &garbage::FAMILY,
@@ -38,6 +41,7 @@ pub(crate) const ALL: &[&Family] = &[
     &node::FAMILY,
     &quota::FAMILY,
     &replica_set::FAMILY,
+    &resource_claim::FAMILY,
     &scheduler::FAMILY,
     &stateful_set::FAMILY,
     &volume::FAMILY,

@@ -102,7 +102,7 @@ pub(crate) async fn run(
         Program::Scheduler => {
             for each in &mut all {
                 cluster.run_together(std::slice::from_mut(each), side).await?;
-                for kind in ["Pod", "Node"] {
+                for kind in ["Pod", "Node", "ResourceSlice", "DeviceClass"] {
                     for object in objects(&each.state, kind) {
                         Request::removal(kind, object).send(&cluster.client, "").await?;
                     }

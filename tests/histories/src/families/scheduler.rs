@@ -19,7 +19,7 @@ use crate::step::{Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "scheduler", manager: &MANAGER, steps: 30, generate };
 
-const MANAGER: Manager = Manager {
+pub(super) const MANAGER: Manager = Manager {
     name: "scheduler",
     program: Program::Scheduler,
     controllers: "",
@@ -33,7 +33,7 @@ const MANAGER: Manager = Manager {
 };
 
 /// An annotation of pods that have waited since an earlier step.
-const WAITED: &str = "waited";
+pub(super) const WAITED: &str = "waited";
 /// The end of the name of a pod whose binding is refused.
 const REFUSED: &str = "-refused";
 
@@ -62,7 +62,7 @@ fn setup() -> Vec<Request> {
 
 /// The schedulers retry a waiting pod after different changes that do not help it. So only the message of the step in
 /// which it arrived is compared, in its condition.
-fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
+pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     let has_waited = meta::of(&value).annotation(WAITED).is_some();
     let conditions = value.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     for condition in conditions.into_iter().flatten() {
@@ -74,7 +74,7 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     Some((key[..end].to_owned(), value))
 }
 
-fn is_placed(pod: &Value) -> bool {
+pub(super) fn is_placed(pod: &Value) -> bool {
     !Pod::of(pod).spec().node_name().is_empty()
 }
 

@@ -105,7 +105,7 @@ pub(super) fn refusal_policy() -> Vec<Request> {
         [("Namespaced", "namespaceSelector", "namespaceObject"), ("Cluster", "objectSelector", "oldObject")];
     let policy = |(scope, selector, labelled): (&str, &str, &str)| {
         let name = if scope == "Cluster" { format!("{REFUSES}-cluster-wide") } else { REFUSES.to_owned() };
-        let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*", "*/status"], "scope": scope});
+        let rule = json!({"apiGroups": ["", "apps", "batch", "discovery.k8s.io", "resource.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["*", "*/status"], "scope": scope});
         let allowed = format!(
             "!request.userInfo.username.matches('-(controller|binder)$') || \
              {labelled}.metadata.labels.{REFUSES} != request.operation + '.' + request.resource.resource + \

@@ -1,0 +1,212 @@
+//! Pods with claims for devices, which are made from templates, reserved and released, and devices that get taints.
+//!
+//! The generator stands in for the scheduler and for the driver.
+
+use apimachinery::meta;
+use kubeclient::Value;
+use serde_json::json;
+
+use super::workloads::{self, containers, delete_pod, is_active, is_terminating, name_of, toggle_hold};
+use crate::family::{Family, Manager, Scene};
+use crate::kubelet::{self, Fate};
+use crate::step::{EVERYTHING, Request, Verb};
+
+pub(super) const FAMILY: Family = Family { name: "resource-claim", manager: &MANAGER, steps: 36, generate };
+
+const MANAGER: Manager = Manager {
+    name: "resource-claim",
+    controllers: "resourceclaim-controller,device-taint-eviction-controller,garbagecollector",
+    kinds: &["Pod", CLAIM, TEMPLATE, SLICE],
+    setup: workloads::refusal_policy,
+    blur,
+    quiet_ms: 600,
+    our_quiet_ms: 1500,
+    // At its start upstream acts on the slices of a pool one by one, also on outdated ones.
+    restarts: &[],
+    ..workloads::MANAGER
+};
+
+const CLAIM: &str = "ResourceClaim";
+const TEMPLATE: &str = "ResourceClaimTemplate";
+const SLICE: &str = "ResourceSlice";
+const DRIVER: &str = "gpu.example.com";
+const DEVICES: [&str; 2] = ["a", "b"];
+const PROTECTION: &str = "resource.kubernetes.io/delete-protection";
+/// In the names of pods that may stay after their deletion.
+const SLOW: &str = "slow";
+
+/// Chance orders the claims of a pod and the users of a claim. Upstream may cancel an eviction that it has carried out.
+fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
+    for list in ["/status/resourceClaimStatuses", "/status/reservedFor"] {
+        if let Some(Value::Array(items)) = value.pointer_mut(list) {
+            items.sort_by_key(|item| item["name"].to_string());
+        }
+    }
+    (!key.contains(SLOW) || !key.ends_with("Cancelling deletion")).then_some((key, value))
+}
+
+fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
+    object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+fn generate(scene: &mut Scene) {
+    if scene.number == 0 {
+        create_template(scene, "first");
+        return create_claim(scene, "shared");
+    }
+    match scene.below(24) {
+        0..=3 if scene.all("Pod").len() < 4 => create_pod(scene),
+        0..=9 => allocate(scene),
+        10..=14 => taint(scene),
+        15 => match scene.get(TEMPLATE, "second") {
+            Some(_) => scene.delete(TEMPLATE, "second", "Background"),
+            None => create_template(scene, "second"),
+        },
+        16 if scene.get(CLAIM, "shared").is_none() => create_claim(scene, "shared"),
+        16 => {
+            let Some(claim) = scene.any(CLAIM, is_allocated) else { return };
+            let user = json!({"apiGroup": "example.com", "resource": "widgets", "name": "w", "uid": "w"});
+            let user = if items(&claim, "/status/reservedFor").contains(&user) {
+                json!({"$patch": "delete", "uid": "w"})
+            } else {
+                user
+            };
+            scene.patch_status(CLAIM, name_of(&claim), json!({"reservedFor": [user]}));
+        }
+        17 | 18 => {
+            // Upstream remembers for an hour that it has made a claim, and only ours replaces it at once.
+            let stays = |claim: &Value| {
+                meta::of(claim).has_finalizer(PROTECTION)
+                    && items(claim, "/status/reservedFor").iter().any(|user| user["resource"] == "pods")
+            };
+            let Some(claim) = scene.any(CLAIM, |claim| name_of(claim) == "shared" || stays(claim)) else {
+                return;
+            };
+            scene.delete(CLAIM, name_of(&claim), "Background");
+        }
+        19 => {
+            // Unless a pod that has ended is being deleted, upstream may reserve and release its claims for ever.
+            let Some(pod) = scene.any("Pod", kubelet::is_stopping) else { return };
+            scene.send(kubelet::set_fate(&pod, Fate::Exited(0)));
+        }
+        20 => {
+            let Some(pod) = scene.any("Pod", |pod| name_of(pod).contains(SLOW)) else { return };
+            toggle_hold(scene, "Pod", &pod);
+        }
+        _ => {
+            let Some(pod) = scene.any("Pod", |_| true) else { return };
+            delete_pod(scene, &pod);
+        }
+    }
+}
+
+fn claim_spec() -> Value {
+    json!({"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}})
+}
+
+fn create_template(scene: &mut Scene, name: &str) {
+    let metadata = scene.maybe(50, |_| json!({"labels": {"from": name}, "annotations": {"from": name}}));
+    scene.create(TEMPLATE, name, json!({"spec": {"metadata": metadata, "spec": claim_spec()}}));
+}
+
+fn create_claim(scene: &mut Scene, name: &str) {
+    scene.create(CLAIM, name, json!({"spec": claim_spec()}));
+}
+
+fn create_pod(scene: &mut Scene) {
+    let from = |template: &str| json!({"name": template, "resourceClaimTemplateName": template});
+    let shared = json!({"name": "shared", "resourceClaimName": "shared"});
+    let (prefix, claims) = match scene.below(8) {
+        0 => ("pair".to_owned(), json!([from("first"), from("second")])),
+        1 => ("pair".to_owned(), json!([from("second"), from("first")])),
+        2 => ("long".repeat(14), json!([from("first")])),
+        3 => ("both".to_owned(), json!([shared, from("second")])),
+        4 | 5 => ("sharing".to_owned(), json!([shared])),
+        _ => ("own".to_owned(), json!([from("first")])),
+    };
+    let node = scene.maybe(30, |_| json!("node"));
+    let (speed, grace_s) = scene.pick(&[(SLOW, 30), ("", 0)]);
+    let pod = json!({"spec": {"containers": containers(1), "resourceClaims": claims, "nodeName": node,
+        "terminationGracePeriodSeconds": grace_s}});
+    let name = format!("p{}{speed}{prefix}", scene.number);
+    if scene.chance(90) || !prefix.starts_with("own") {
+        return scene.create("Pod", &name, pod);
+    }
+    workloads::set_refusal(scene, Some("CREATE.resourceclaims"));
+    scene.then();
+    scene.create("Pod", &name, pod);
+    scene.then();
+    workloads::set_refusal(scene, None);
+    // Refused writes are retried after growing pauses, or when the pod changes.
+    scene.undetermined(EVERYTHING);
+    scene.then();
+    scene.patch("Pod", &name, json!({"metadata": {"labels": {"poked": "yes"}}}));
+}
+
+fn is_allocated(claim: &Value) -> bool {
+    claim["status"]["allocation"].is_object()
+}
+
+/// Gives a device to a claim of a pod. If the pod has no node, reserves the claim, and then usually binds the pod.
+fn allocate(scene: &mut Scene) {
+    let Some(pod) = scene.any("Pod", is_active) else { return };
+    let named = [items(&pod, "/spec/resourceClaims"), items(&pod, "/status/resourceClaimStatuses")].concat();
+    let is_named = |claim: &Value| named.iter().any(|entry| entry["resourceClaimName"] == name_of(claim));
+    let Some(claim) = scene.any(CLAIM, |claim| is_named(claim) && !is_terminating(claim)) else { return };
+    let (mut status, is_bound) = (json!({}), pod["spec"]["nodeName"].is_string());
+    if !is_allocated(&claim) {
+        if scene.chance(85) && !meta::of(&claim).has_finalizer(PROTECTION) {
+            scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"finalizers": [PROTECTION]}}));
+        }
+        let device = json!({"request": "r", "driver": DRIVER, "pool": scene.namespace.clone(), "device": scene.pick(&DEVICES),
+            "tolerations": scene.some(2, toleration)});
+        status["allocation"] = json!({"devices": {"results": [device]}});
+    } else if is_bound {
+        return;
+    }
+    if !is_bound {
+        status["reservedFor"] =
+            json!([{"resource": "pods", "name": name_of(&pod), "uid": pod["metadata"]["uid"]}]);
+    }
+    scene.patch_status(CLAIM, name_of(&claim), status);
+    if !is_bound && scene.chance(75) {
+        let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name_of(&pod)}, "target": {"name": "node"}});
+        scene.then();
+        scene.send([Request::new(Verb::Create, "Pod", name_of(&pod), binding).to("binding")]);
+    }
+}
+
+/// Its time has either run out, or outlasts the run.
+fn toleration(scene: &mut Scene) -> Value {
+    let mut toleration = scene.one_of(json!([{"operator": "Exists"}, {"key": "hot", "operator": "Exists"},
+        {"key": "worn", "value": "yes"}]));
+    if scene.chance(85) {
+        toleration["effect"] = json!("NoExecute");
+        toleration["tolerationSeconds"] = scene.one_of(json!([null, 100, 90_000, 90_000]));
+    }
+    toleration
+}
+
+/// One of two slices, whose generations may differ, gets other taints or is deleted.
+fn taint(scene: &mut Scene) {
+    let generation = 1 + scene.below(2);
+    let name = format!("{}-g{generation}", scene.namespace);
+    let taint = |scene: &mut Scene| {
+        json!({"key": scene.pick(&["hot", "worn"]), "value": "yes", "timeAdded": "<t-5000>",
+               "effect": scene.pick(&["NoExecute", "NoExecute", "NoSchedule", "None"])})
+    };
+    let devices: Value =
+        DEVICES.iter().map(|name| json!({"name": name, "taints": scene.some(2, taint)})).collect();
+    match scene.get(SLICE, &name) {
+        Some(_) if scene.chance(30) => scene.delete(SLICE, &name, "Background"),
+        Some(_) => scene.patch(SLICE, &name, json!({"spec": {"devices": devices}})),
+        None => {
+            let pool = json!({"name": scene.namespace, "generation": generation, "resourceSliceCount": 1});
+            scene.create(
+                SLICE,
+                &name,
+                json!({"spec": {"driver": DRIVER, "allNodes": true, "pool": pool, "devices": devices}}),
+            );
+        }
+    }
+}
