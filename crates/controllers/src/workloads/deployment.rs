@@ -129,8 +129,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let awaits_old_pods = || is_recreated(deployment) && rollout.old.iter().any(|set| has_pods(cache, *set));
     if let Some(noted) = status::note_pause(context.now, &rollout) {
         // As upstream, a rollout that begins with the end of a pause shows that until it makes progress.
-        let begins = !rollout.is_paused() && rollout.current.is_none() && !awaits_old_pods();
-        let waits = rollback::wanted_revision(deployment).is_some() || rollout::was_scaled(&rollout);
+        let begins = !rollout.is_paused() && rollout.current.is_none();
+        let waits = rollback::wanted_revision(deployment).is_none()
+            && (awaits_old_pods() || rollout::was_scaled(&rollout));
         let creation = (begins && !waits).then(|| create(context, &rollout, false));
         return std::iter::once(noted).chain(creation.into_iter().flatten()).collect::<Vec<_>>().into();
     }
