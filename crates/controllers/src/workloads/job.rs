@@ -258,7 +258,10 @@ impl<'a> JobState<'a> {
     fn count(&self, completion: Option<&Completion>, plan: &mut Plan) {
         let (job, mut status) = (self.job, json!({}));
         let mut released = self.tally.write(job, &self.pods, completion, &mut status);
-        let all_ended = released.is_empty() && self.active.is_empty() && self.stopping().next().is_none();
+        let all_ended = released.is_empty()
+            && self.active.is_empty()
+            && self.stopping().next().is_none()
+            && !completion::is_orphaning(job);
         // Their deletion has changed them; the next plan releases them.
         released.retain(|pod| completion.is_none() || !pod.is_active());
         let (active, deleted) =

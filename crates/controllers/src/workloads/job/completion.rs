@@ -54,9 +54,12 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) ->
     {
         return Some(completion);
     }
-    // Pods that the garbage collector takes away from the job have not ended.
-    let is_orphaning = job.is_terminating() && job.meta().has_finalizer("orphan");
-    of_successes(job, tally).filter(|_| !is_orphaning && !pods.iter().any(|pod| pod.is_active()))
+    of_successes(job, tally).filter(|_| !is_orphaning(job) && !pods.iter().any(|pod| pod.is_active()))
+}
+
+/// Whether the garbage collector takes pods away from the job, which have not ended by that.
+pub(super) fn is_orphaning(job: Job<'_>) -> bool {
+    job.is_terminating() && job.meta().has_finalizer("orphan")
 }
 
 /// The result once no pod is active.
