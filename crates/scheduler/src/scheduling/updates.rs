@@ -153,6 +153,8 @@ impl Scheduling {
                 "" if !was_nominated => {}
                 node => self.set_nomination(&pod, node),
             }
+            // Without its nomination it no longer waits for the end of its victims, and may preempt others.
+            let matters = matters || was_nominated && pod.nominated_node.is_empty();
             self.queue.update(pod, matters, self.now_ms());
             return;
         }
