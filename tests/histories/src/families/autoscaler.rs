@@ -5,7 +5,7 @@
 use kubeclient::Value;
 use serde_json::json;
 
-use super::workloads::*;
+use super::workloads::{self, *};
 use crate::family::{Family, Manager, Program, Scene};
 use crate::kubelet::Fate;
 use crate::step::{Request, Verb};
@@ -27,6 +27,18 @@ const AUTOSCALING: Manager = Manager {
     our_quiet_ms: 16_000,
     histories_max: 40,
 };
+
+/// Any pod that lacks a request may be named.
+fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
+    for condition in
+        value.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().flatten()
+    {
+        if let Some((text, _)) = condition["message"].as_str().and_then(|text| text.split_once(" Pod web-")) {
+            condition["message"] = json!(text.to_owned());
+        }
+    }
+    workloads::blur(key, value)
+}
 
 fn metrics_apis() -> Vec<Request> {
     let definition = |(group, plural, kind): (&str, &str, &str)| {

@@ -101,7 +101,9 @@ fn limit(scene: &mut Scene) -> Value {
 }
 
 fn evict(scene: &mut Scene) {
-    let Some(pod) = scene.any("Pod", is_active) else { return };
+    // An eviction would make such a condition stale, and race with the controller that takes it back.
+    let is_ended_by_kubelet = |pod: &Value| pod["status"].to_string().contains("TerminationByKubelet");
+    let Some(pod) = scene.any("Pod", |pod| is_active(pod) && !is_ended_by_kubelet(pod)) else { return };
     // A refusal for another reason asks the client to wait and try again.
     let status = scene.get(KIND, NAME).unwrap_or_default()["status"].take();
     if status["observedGeneration"] == 0 && status["disruptionsAllowed"] != 0 {
