@@ -1,5 +1,5 @@
-//! Deletes Secrets with service account tokens when their account is deleted, and old ones that are not used. An account
-//! stops listing a token that has been deleted.
+//! Deletes Secrets with service account tokens when their account is deleted, and old ones that are not used.
+//! An account stops listing a token that has been deleted.
 //!
 //! Invariants: an account counts as deleted only after the API server has confirmed it, because the caches of Secrets
 //! and accounts are updated independently. Old tokens are deleted only if a kube-apiserver records the use of each.
