@@ -3,13 +3,15 @@
 //! Invariants: the graph from the watches only suggests objects to check. Decisions are based on the current state of
 //! the object and its owners in the API server, and are executed only if the object has not changed (precondition on
 //! uid and resource version). An owner in another namespace counts as absent. A cluster-scoped object that names a
-//! namespaced owner is kept.
+//! namespaced owner is kept. An object is checked again and again while no watch has shown one of its owners, because
+//! none may show the deletion either.
 //! Not here: relations between objects (`graph`), the decision for an object (`decide`).
 
 mod decide;
 mod graph;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -30,8 +32,9 @@ const RETRY: Duration = Duration::from_secs(2);
 const UNBLOCK_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to change an object that other clients change at the same time.
 const ATTEMPTS_MAX: usize = 5;
-/// Pause before an object is checked again whose owner is of a kind that is not served.
-const UNKNOWN_KIND_PAUSE_S: i64 = 30;
+/// Pause before an object is checked again whose owner no watch has shown. Within this range it is the object's age,
+/// because the watches mostly catch up with a new owner soon.
+const UNSEEN_OWNER_PAUSE_S: RangeInclusive<i64> = 1..=30;
 const ABSENT_MAX: usize = 10_000;
 const SUSPECTS_AT_ONCE: usize = 1024;
 
@@ -105,10 +108,19 @@ impl Absent {
 }
 
 fn plan(collector: &GarbageCollector, context: &Context<'_>, key: &Key) -> Plan {
-    let Some(item) = collector.graph.get(&key.name) else { return Plan::default() };
+    let item = collector.graph.get(&key.name).filter(|item| collector.graph.is_suspect(item));
+    let Some(item) = item else { return Plan::default() };
+    let pause_s = (context.now.wall_s - item.created_s)
+        .clamp(*UNSEEN_OWNER_PAUSE_S.start(), *UNSEEN_OWNER_PAUSE_S.end());
     let (item, served, absent) = (item.clone(), context.cache.served.clone(), collector.absent.clone());
     let relations = Relations {
         gone: item.owners.iter().filter(|owner| collector.graph.is_gone(owner, &item)).cloned().collect(),
+        unseen: item
+            .owners
+            .iter()
+            .map(|owner| owner.uid.clone())
+            .filter(|uid| collector.graph.get(uid).is_none())
+            .collect(),
         has_dependents: collector.graph.has_dependents(&item.uid),
         has_waiting_dependent: !item.deleting && collector.graph.has_waiting_dependent(&item.uid),
         dependents: if item.orphans { collector.graph.dependents(&item.uid) } else { Vec::new() },
@@ -119,11 +131,12 @@ fn plan(collector: &GarbageCollector, context: &Context<'_>, key: &Key) -> Plan 
         served.find_kind(&owner.api_version, &owner.kind).is_none() && !relations.gone.contains(owner)
     };
     if !item.deleting && item.owners.iter().any(is_unknown) {
-        plan.wake_in_s(UNKNOWN_KIND_PAUSE_S);
+        plan.wake_in_s(pause_s);
         return plan;
     }
     plan.push(Action::live("collect", move |client| async move {
-        let collection = Collection { client, served, absent, relations };
+        let unseen_owner_pause = Duration::from_secs(pause_s.unsigned_abs());
+        let collection = Collection { client, served, absent, relations, unseen_owner_pause };
         collection.collect(&item).await
     }));
     plan
@@ -152,6 +165,8 @@ fn invalid_namespaces(graph: &Graph, item: &Item) -> Vec<Action> {
 struct Relations {
     /// Owners whose deletion was observed.
     gone: Vec<Owner>,
+    /// Owners that the graph lacks.
+    unseen: Vec<Uid>,
     has_dependents: bool,
     /// Whether a dependent is being deleted in the foreground, and may wait for an owner of the object.
     has_waiting_dependent: bool,
@@ -166,6 +181,7 @@ struct Collection {
     served: Arc<Served>,
     absent: Absent,
     relations: Relations,
+    unseen_owner_pause: Duration,
 }
 
 impl Collection {
@@ -173,7 +189,7 @@ impl Collection {
     async fn collect(&self, item: &Item) -> Result<After, Error> {
         for _ in 0..ATTEMPTS_MAX {
             match self.attempt(item).await {
-                Ok(()) => return Ok(After::Change),
+                Ok(after) => return Ok(after),
                 Err(error) if error.is_not_found() => return Ok(After::Change),
                 // Another client has changed the object: check it again.
                 Err(error) if error.is_conflict() => {}
@@ -183,25 +199,40 @@ impl Collection {
         Ok(After::Time(RETRY))
     }
 
-    async fn attempt(&self, item: &Item) -> Result<(), Error> {
+    async fn attempt(&self, item: &Item) -> Result<After, Error> {
         if item.deleting {
-            return self.finish_deletion(item).await;
+            return self.finish_deletion(item).await.map(|()| After::Change);
         }
-        let Some(object) = self.read(item).await? else { return Ok(()) };
+        let Some(object) = self.read(item).await? else { return Ok(After::Change) };
         let latest = Item::of(&item.resource, &object);
         if latest.deleting {
-            return Ok(()); // the watch will show it
+            return Ok(After::Change); // the watch will show it
         }
         let mut owners = Vec::with_capacity(latest.owners.len());
         for owner in &latest.owners {
             owners.push((owner.uid.clone(), self.owner_state(item, owner).await?));
         }
+        self.follow_owners(item, &latest, object, &owners).await?;
+        let is_unseen = |(uid, state): &(Uid, OwnerState)| {
+            *state == OwnerState::Solid && self.relations.unseen.contains(uid)
+        };
+        Ok(if owners.iter().any(is_unseen) { After::Time(self.unseen_owner_pause) } else { After::Change })
+    }
+
+    /// Keeps, changes or deletes `object`, which the graph knows as `item`.
+    async fn follow_owners(
+        &self,
+        item: &Item,
+        latest: &Item,
+        object: Value,
+        owners: &[(Uid, OwnerState)],
+    ) -> Result<(), Error> {
         let finalizer = match (latest.orphans, latest.foreground) {
             (true, _) => PropagationFinalizer::Orphan,
             (_, true) => PropagationFinalizer::Foreground,
             _ => PropagationFinalizer::None,
         };
-        match decide(&owners, self.relations.has_dependents, finalizer) {
+        match decide(owners, self.relations.has_dependents, finalizer) {
             Verdict::Keep => Ok(()),
             Verdict::DropReferences(dangling) => self.drop_references(item, &object, &dangling).await,
             Verdict::Delete(policy) => {

@@ -1,6 +1,7 @@
 //! One watch per kind: full objects for the controllers, metadata for all other kinds.
 //!
-//! When a CRD or an APIService changes, API discovery runs again.
+//! When a CRD or an APIService changes, API discovery runs again, and then at growing intervals: a server's discovery
+//! documents may lag behind the event, and those of another server even more.
 //! Not here: processing events (engine.rs).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,9 @@ use crate::kinds::{Content, Kind};
 
 /// Interval of API discovery if no CRD changes.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(600);
+/// The first interval after a change of a CRD, and the factor by which each one is longer than the last.
+const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK_GROWTH: u32 = 4;
 /// Time for which changes of CRDs are collected: at least this, and longer with each watched kind, because discovery
 /// reads all of them.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -61,6 +65,8 @@ pub(super) struct Informers {
     /// A running request for the list of kinds.
     discovery: Option<DiscoveryRequest>,
     next_discovery: Instant,
+    /// The pause after the next discovery.
+    interval: Duration,
 }
 
 struct Watch {
@@ -97,6 +103,7 @@ impl Informers {
             unsynced: BTreeMap::new(),
             discovery: None,
             next_discovery: Instant::now(),
+            interval: DISCOVERY_INTERVAL,
         };
         for kind in kinds {
             let complete = !matches!(kind.row().content, Content::Selected(_));
@@ -134,14 +141,20 @@ impl Informers {
         if served.complete {
             self.watches.retain(|known, watch| watch.kind.is_some() || wanted.contains_key(known));
             self.unsynced.retain(|known, _| self.watches.contains_key(known));
+            self.discover_within(self.interval);
+            self.interval = DISCOVERY_INTERVAL.min(self.interval * RECHECK_GROWTH);
         } else {
-            self.next_discovery = Instant::now() + RETRY;
+            self.discover_within(RETRY);
         }
         for (name, source) in wanted {
             if !self.watches.contains_key(&name) {
                 self.start(source, Content::Metadata);
             }
         }
+    }
+
+    fn discover_within(&mut self, pause: Duration) {
+        self.next_discovery = self.next_discovery.min(Instant::now() + pause);
     }
 
     /// The next event. Cancel safe.
@@ -151,7 +164,7 @@ impl Informers {
             let client = self.client.clone();
             self.discovery = Some(Box::pin(async move { client.served().await }));
         }
-        let due = self.all_resources.then_some(self.next_discovery);
+        let due = (self.all_resources && self.discovery.is_none()).then_some(self.next_discovery);
         let wake = due.into_iter().chain(self.unsynced_until()).min();
         let Informers { events, discovery, .. } = self;
         let answer = async {
@@ -181,7 +194,7 @@ impl Informers {
             }
             Err(error) => {
                 warn!(%error, "API discovery failed, retrying");
-                self.next_discovery = Instant::now() + RETRY;
+                self.discover_within(RETRY);
                 Wake::Time
             }
         }
@@ -201,8 +214,8 @@ impl Informers {
             }
             if matches!(&*source.resource.plural, "customresourcedefinitions" | "apiservices") {
                 let kinds = u32::try_from(self.watches.len()).unwrap_or(u32::MAX);
-                self.next_discovery =
-                    self.next_discovery.min(Instant::now() + SETTLE.max(SETTLE_PER_KIND * kinds));
+                self.discover_within(SETTLE.max(SETTLE_PER_KIND * kinds));
+                self.interval = RECHECK;
             }
         }
         event

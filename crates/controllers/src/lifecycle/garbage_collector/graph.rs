@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use apimachinery::meta::OwnerReference;
-use apimachinery::{Value, meta};
+use apimachinery::{Value, meta, time};
 use kubeclient::ApiResource;
 
 pub(super) type Uid = Arc<str>;
@@ -23,6 +23,7 @@ pub(super) struct Item {
     pub(super) name: String,
     pub(super) uid: Uid,
     pub(super) owners: Box<[Owner]>,
+    pub(super) created_s: i64,
     pub(super) deleting: bool,
     /// Waits for the deletion of its dependents.
     pub(super) foreground: bool,
@@ -55,6 +56,7 @@ impl Item {
             name: meta.name().to_owned(),
             uid: meta.uid().into(),
             owners: meta.owner_references().map(owner).collect(),
+            created_s: time::parse_s(meta.creation_timestamp()).unwrap_or(0),
             deleting: meta.deletion_timestamp().is_some(),
             foreground: meta.has_finalizer("foregroundDeletion"),
             orphans: meta.has_finalizer("orphan"),
@@ -120,7 +122,7 @@ impl Graph {
         }
     }
 
-    fn is_suspect(&self, item: &Item) -> bool {
+    pub(super) fn is_suspect(&self, item: &Item) -> bool {
         let leaves = |owner: &Owner| {
             let known = self.items.get(&owner.uid).filter(|known| known.is_named_by(owner, item));
             known.is_none_or(Item::waits_for_dependents)

@@ -13,6 +13,8 @@ use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::start_controllers;
+
 fn client(server: &ApiServer, group: &str) -> Client {
     let user = server.local(User::new("somebody", &[group, "system:authenticated"]));
     Client::new(Transport::local(user), "test")
@@ -26,15 +28,7 @@ fn with_controllers<F: Future<Output = Result<()>>>(
         let stop = CancellationToken::new();
         let (_store, server) = start_servers(&stop).await?;
         let admin = client(&server, "system:masters");
-        let config = controllers::Config {
-            alone: true,
-            controllers: names.parse().map_err(anyhow::Error::msg)?,
-            identities: controllers::Identities::Shared,
-            root_ca_pem: Some("a certificate".to_owned()),
-            ..controllers::Config::default()
-        };
-        tokio::spawn(controllers::run(admin.clone(), config, stop));
-        sleep(Duration::from_secs(5)).await;
+        start_controllers(names, admin.clone(), stop).await?;
         test(server, admin).await
     })
 }

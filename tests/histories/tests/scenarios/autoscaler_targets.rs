@@ -10,6 +10,8 @@ use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::start_controllers;
+
 #[test]
 fn an_autoscaler_follows_its_target() -> Result<()> {
     on_virtual_time(1_800_000_000, 1, || async {
@@ -17,14 +19,7 @@ fn an_autoscaler_follows_its_target() -> Result<()> {
         let (_store, server) = start_servers(&stop).await?;
         let admin = server.local(User::new("admin", &["system:masters", "system:authenticated"]));
         let client = Client::new(Transport::local(admin), "test");
-        let config = controllers::Config {
-            alone: true,
-            controllers: "horizontal-pod-autoscaler-controller".parse().map_err(anyhow::Error::msg)?,
-            identities: controllers::Identities::Shared,
-            ..controllers::Config::default()
-        };
-        tokio::spawn(controllers::run(client.clone(), config, stop));
-        sleep(Duration::from_secs(5)).await;
+        start_controllers("horizontal-pod-autoscaler-controller", client.clone(), stop).await?;
         create_target(&client, "small", "1Mi").await?;
         create_target(&client, "large", "5Mi").await?;
 

@@ -18,6 +18,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
+use crate::start_controllers;
+
 const REPLICAS: usize = 20;
 
 /// What watches of pods do.
@@ -44,15 +46,9 @@ async fn hold_back_then(afterwards: Watches) -> Result<()> {
     let (_store, server) = start_servers(&stop).await?;
     let direct = server.local(User::new("admin", &["system:masters", "system:authenticated"]));
     let (watches, created) = (watch::Sender::new(Watches::Deliver), Arc::new(AtomicUsize::new(0)));
-    let config = controllers::Config {
-        alone: true,
-        controllers: "replicaset-controller".parse().map_err(anyhow::Error::msg)?,
-        identities: controllers::Identities::Shared,
-        ..controllers::Config::default()
-    };
     let disturbed = disturbed(direct.clone(), watches.subscribe(), created.clone());
-    tokio::spawn(controllers::run(Client::new(Transport::local(disturbed), "controllers"), config, stop));
-    sleep(Duration::from_secs(5)).await;
+    start_controllers("replicaset-controller", Client::new(Transport::local(disturbed), "controllers"), stop)
+        .await?;
 
     watches.send_replace(Watches::Hold);
     let labels = json!({"app": "web"});
