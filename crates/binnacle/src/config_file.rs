@@ -91,7 +91,7 @@ pub(crate) struct Parts {
     pub(crate) apiserver_flags: Vec<String>,
     pub(crate) store: store::Config,
     pub(crate) scheduler: scheduler::Settings,
-    pub(crate) pod_ranges: controllers::PodRanges,
+    pub(crate) controllers: controllers::command::Options,
 }
 
 impl Parts {
@@ -103,7 +103,7 @@ impl Parts {
             apiserver_flags: Vec::new(),
             store: store::Config::new("", ""),
             scheduler: scheduler::Settings::default(),
-            pod_ranges: controllers::PodRanges::default(),
+            controllers: controllers::command::Options::default(),
         }
     }
 
@@ -168,7 +168,7 @@ impl Parts {
 
     fn read_controllers(&mut self, flags: &[Flag]) -> Result<()> {
         let arguments = arguments(&joined(flags), OF_CLIENTS)?;
-        self.pod_ranges = controllers::command::parse_pod_ranges(arguments).map_err(usage)?;
+        self.controllers = controllers::command::parse_options(arguments).map_err(usage)?;
         Ok(())
     }
 }
@@ -265,9 +265,12 @@ mod tests {
         )
         .unwrap();
         assert!(format!("{:?}", parts.scheduler).contains("lease_duration: 30s"));
-        assert_eq!(Ok(parts.pod_ranges), "10.244.0.0/16,fd00::/56".parse::<controllers::PodRanges>());
+        assert_eq!(
+            Ok(parts.controllers.pod_ranges),
+            "10.244.0.0/16,fd00::/56".parse::<controllers::PodRanges>()
+        );
         let parts = parse("controllers: {cluster-cidr: 10.244.0.0/16, allocate-node-cidrs: false}").unwrap();
-        assert_eq!(parts.pod_ranges, controllers::PodRanges::default());
+        assert_eq!(parts.controllers.pod_ranges, controllers::PodRanges::default());
     }
 
     #[test]

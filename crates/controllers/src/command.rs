@@ -8,9 +8,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use apimachinery::Value;
 use clap::Parser;
+use clap::error::ErrorKind;
 use component::{Check, Common, Content};
 use futures_util::future::OptionFuture;
 use goflags::GoBool;
@@ -19,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::signer::Signer;
 use crate::identities::Identities;
-use crate::nodes::node_ipam::PodRanges;
+use crate::nodes::node_ipam::{ClusterRanges, MaskSizes, PodRanges};
 use crate::registry::Selection;
 use crate::run::{Config, run};
 
@@ -48,7 +50,12 @@ struct Flags {
     controllers: Selection,
     /// Ranges like 10.244.0.0/16 that nodes get the addresses of their pods from [default: nodes keep their podCIDR]
     #[arg(long, default_value = "", hide_default_value = true)]
-    cluster_cidr: PodRanges,
+    cluster_cidr: ClusterRanges,
+    #[command(flatten)]
+    mask_sizes: MaskSizes,
+    /// Ranges of Services, which nodes do not get
+    #[arg(long, default_value = "", hide_default_value = true)]
+    service_cluster_ip_range: ClusterRanges,
     /// With false, nodes keep their podCIDR in spite of --cluster-cidr
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
     allocate_node_cidrs: GoBool,
@@ -61,6 +68,9 @@ struct Flags {
     /// Private key of that CA
     #[arg(long, requires = "cluster_signing_cert_file")]
     cluster_signing_key_file: Option<PathBuf>,
+    /// Longest validity of a signed certificate [default: 8760h]
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    cluster_signing_duration: Option<Duration>,
     /// Each controller acts as its own service account in kube-system [default: if the API server issues and accepts
     /// their tokens]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
@@ -98,8 +108,8 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let selecting_nothing =
         |word: OsString| if word == "--controllers=" { "--controllers=,".into() } else { word };
     let arguments = arguments.into_iter().map(selecting_nothing).collect();
-    let flags = component::parse(arguments, inert::ROWS).unwrap_or_else(|error| error.exit());
-    match start(flags) {
+    let (flags, options) = parse(arguments).unwrap_or_else(|error| error.exit());
+    match start(flags, options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("binnacle: {error}");
@@ -108,16 +118,33 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The ranges that a command line gives, for controllers in another program. Its other flags are only checked.
-pub fn parse_pod_ranges(arguments: Vec<OsString>) -> Result<PodRanges, clap::Error> {
-    component::parse::<Flags>(arguments, inert::ROWS).map(|flags| pod_ranges(&flags))
+/// What a command line says to controllers that run in another program.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    pub pod_ranges: PodRanges,
+    /// For [`Signer::with_validity_max`].
+    pub signing_duration: Option<Duration>,
 }
 
-fn pod_ranges(flags: &Flags) -> PodRanges {
-    if flags.allocate_node_cidrs.0 { flags.cluster_cidr.clone() } else { PodRanges::default() }
+/// The other flags are only checked.
+pub fn parse_options(arguments: Vec<OsString>) -> Result<Options, clap::Error> {
+    parse(arguments).map(|(_, options)| options)
 }
 
-fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
+fn parse(arguments: Vec<OsString>) -> Result<(Flags, Options), clap::Error> {
+    let flags: Flags = component::parse(arguments, inert::ROWS)?;
+    let pod_ranges = match flags.allocate_node_cidrs {
+        GoBool(true) => PodRanges::new(&flags.cluster_cidr, flags.mask_sizes)
+            .map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")))?
+            .without(&flags.service_cluster_ip_range.0),
+        GoBool(false) => PodRanges::default(),
+    };
+    let options = Options { pod_ranges, signing_duration: flags.cluster_signing_duration };
+    Ok((flags, options))
+}
+
+fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = flags.common.endpoint(None)?;
     let read = |path: &Option<PathBuf>| -> Result<Option<String>, ReadError> {
         let Some(path) = path else { return Ok(None) };
@@ -126,19 +153,18 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     };
     let root_ca_pem = read(&flags.root_ca_file)?;
     let signing = read(&flags.cluster_signing_cert_file)?.zip(read(&flags.cluster_signing_key_file)?);
-    let signer = signing.map(|(certificate, key)| Signer::new(&certificate, &key)).transpose()?.map(Arc::new);
-    let pod_ranges = pod_ranges(&flags);
+    let signer = signing.map(|(certificate, key)| Signer::new(&certificate, &key)).transpose()?;
     let identity = flags.identity.unwrap_or_else(|| format!("controllers-{}", std::process::id()));
     let config = Config {
         identity: identity.clone(),
         alone: false,
         root_ca_pem,
-        signer,
+        signer: signer.map(|signer| Arc::new(signer.with_validity_max(options.signing_duration))),
         controllers: match flags.enable_garbage_collector {
             GoBool(true) => flags.controllers,
             GoBool(false) => format!("{},-garbage-collector-controller", flags.controllers).parse()?,
         },
-        pod_ranges,
+        pod_ranges: options.pod_ranges,
         identities: match flags.use_service_account_credentials {
             None => Identities::Detect,
             Some(GoBool(true)) => Identities::ServiceAccounts,

@@ -73,7 +73,7 @@ pub(crate) struct Clients {
 
 /// `None` for the controller of tokens, which upstream runs with the manager's own identity.
 pub(crate) fn account(controller: &str) -> Option<&str> {
-    if controller == service_account_token::CONTROLLER.name {
+    if controller == service_account_token::NAME {
         return None;
     }
     Some(ACCOUNTS.iter().find(|(name, _)| *name == controller).map_or(controller, |(_, account)| account))

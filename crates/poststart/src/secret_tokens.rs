@@ -108,7 +108,7 @@ async fn populate(registry: &Registry, authenticator: &Authenticator, item: &str
     };
     let uid = meta::of(found.value()).uid().to_owned();
     let wanted_uid = meta::of(secret.value()).annotation(ACCOUNT_UID);
-    if wanted_uid.is_some_and(|wanted| wanted != uid) {
+    if wanted_uid.is_some_and(|wanted| !wanted.is_empty() && wanted != uid) {
         return Ok(());
     }
     let tokens = authenticator.service_accounts();
@@ -124,7 +124,9 @@ async fn populate(registry: &Registry, authenticator: &Authenticator, item: &str
         if needs_token(current) {
             let mut secret = SecretMut::of(&mut new);
             secret.data().insert("token", STANDARD.encode(&token));
-            secret.data().insert("namespace", STANDARD.encode(namespace));
+            if Secret::of(current).data().get("namespace").is_none_or(str::is_empty) {
+                secret.data().insert("namespace", STANDARD.encode(namespace));
+            }
             if let Some(ca) = &ca {
                 secret.data().insert("ca.crt", STANDARD.encode(ca));
             }

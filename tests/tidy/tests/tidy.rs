@@ -182,6 +182,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "apimachinery",
             "certificates",
             "component",
+            "duration",
             "goflags",
             "kubeclient",
             "placement",

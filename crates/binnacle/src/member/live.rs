@@ -106,9 +106,9 @@ pub(super) fn controllers(plan: &Plan, pki: &Pki) -> Result<controllers::Config>
         identity: plan.name.clone(),
         alone: plan.is_alone(),
         root_ca_pem: Some(std::fs::read_to_string(pki.trusted()?).context("cannot read the CA certificate")?),
-        signer: Some(pki.signer()?.into()),
+        signer: Some(pki.signer()?.with_validity_max(plan.parts.controllers.signing_duration).into()),
         controllers: plan.controllers.clone(),
-        pod_ranges: plan.parts.pod_ranges.clone(),
+        pod_ranges: plan.parts.controllers.pod_ranges.clone().without(plan.service_ranges.all()),
         ..controllers::Config::default()
     })
 }

@@ -1,20 +1,25 @@
 //! Deletes Secrets with service account tokens when their account is deleted, and old ones that are not used.
-//! An account stops listing a token that has been deleted.
+//! An account stops listing a token that has been deleted. A Secret with a token keeps the current CA certificate.
 //!
 //! Invariants: an account counts as deleted only after the API server has confirmed it, because the caches of Secrets
 //! and accounts are updated independently. Old tokens are deleted only if a kube-apiserver records the use of each.
 //! Source of rules and names: upstream's `pkg/controller/serviceaccount`.
 //! Not here: creating the tokens (the API server).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::views::corev1::{ConfigMap, Pod, ServiceAccount, ServiceAccountMut};
+use apimachinery::views::corev1::{ConfigMap, Pod, SecretMut, ServiceAccount, ServiceAccountMut};
 use apimachinery::{Value, meta, time};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use kubeclient::{Client, DeleteOptions, Error, Patch};
 use reconciler::Access;
 use reconciler::object::ServiceAccountToken;
 use reconciler::prelude::*;
 use serde_json::json;
+
+use crate::tuning::{Tuned, Tuning, whole_s};
 
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
@@ -22,59 +27,115 @@ const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 /// The ConfigMap with the date since which uses are recorded.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
-/// Source: upstream's default of `--legacy-service-account-token-clean-up-period`.
-const IDLE_S_MAX: i64 = 365 * DAY_S;
 const DAY_S: i64 = 86_400;
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Keys are Secrets, and `account/secret` for deleted ones.
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "serviceaccount-token-controller",
-    watches: &[Kind::ServiceAccountToken, Kind::ServiceAccount],
-    affected: |cache, change, keys| match change.kind {
-        Kind::ServiceAccountToken if change.new.is_some() => keys.push(change.key()),
-        Kind::ServiceAccountToken => {
-            let secret = change.meta();
-            let key = |account| Key::new(secret.namespace(), &format!("{account}/{}", secret.name()));
-            keys.extend(secret.annotation(ACCOUNT).map(key));
-        }
-        _ if change.new.is_none() => {
-            let account = change.meta();
-            let secrets = cache.in_namespace::<ServiceAccountToken>(account.namespace());
-            let own = secrets.filter(|secret| secret.meta().annotation(ACCOUNT) == Some(account.name()));
-            keys.extend(own.map(|secret| secret.key()));
-        }
-        _ => {}
-    },
-    plan: |context, key| match key.name.rsplit_once('/') {
-        Some((account, secret)) => plan_reference(context.cache, &key.namespace, account, secret),
-        None => plan_orphan(context, key),
-    },
-};
+pub(crate) const NAME: &str = "serviceaccount-token-controller";
 
-pub(crate) const LEGACY_CLEANER: Stateless = Stateless {
-    name: "legacy-serviceaccount-token-cleaner-controller",
-    watches: &[Kind::ServiceAccountToken, Kind::Pod],
-    affected: |_, change, keys| {
-        if change.kind == Kind::ServiceAccountToken {
-            keys.push(change.key());
-        }
-    },
-    plan: plan_legacy,
-};
+/// Keys are Secrets, and `account/UID/secret` for deleted ones. Without a UID, any account of that name is meant.
+pub(crate) struct TokenController {
+    pub(crate) root_ca_pem: Option<String>,
+}
 
-fn plan_reference(cache: &Cache, namespace: &str, account: &str, secret: &str) -> Plan {
+impl Controller for TokenController {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn watches(&self) -> &'static [Kind] {
+        &[Kind::ServiceAccountToken, Kind::ServiceAccount]
+    }
+
+    fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
+        match change.kind {
+            Kind::ServiceAccountToken if change.new.is_some() => keys.push(change.key()),
+            Kind::ServiceAccountToken => {
+                let secret = change.meta();
+                let uid = secret.annotation(ACCOUNT_UID).unwrap_or_default();
+                let key =
+                    |account| Key::new(secret.namespace(), &format!("{account}/{uid}/{}", secret.name()));
+                keys.extend(secret.annotation(ACCOUNT).map(key));
+            }
+            _ if change.old.is_none() || change.new.is_none() => {
+                let account = change.meta();
+                let secrets = cache.in_namespace::<ServiceAccountToken>(account.namespace());
+                let own = secrets.filter(|secret| secret.meta().annotation(ACCOUNT) == Some(account.name()));
+                keys.extend(own.map(|secret| secret.key()));
+            }
+            _ => {}
+        }
+    }
+
+    fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
+        let cache = context.cache;
+        if let Some((owner, secret)) = key.name.rsplit_once('/') {
+            let (account, uid) = owner.split_once('/').unwrap_or_default();
+            return plan_reference(cache, &key.namespace, account, uid, secret);
+        }
+        let secret = cache.get::<ServiceAccountToken>(&key.namespace, &key.name);
+        let Some(secret) = secret.filter(|secret| !secret.is_terminating()) else { return Plan::default() };
+        let Some(name) = secret.meta().annotation(ACCOUNT) else { return Plan::default() };
+        let uid = secret.meta().annotation(ACCOUNT_UID).filter(|uid| !uid.is_empty());
+        let account = cache.get::<ServiceAccount>(&key.namespace, name);
+        match (account.filter(|account| uid.is_none_or(|uid| uid == account.meta().uid())), uid) {
+            (Some(account), _) => self.plan_content(secret, account),
+            (None, Some(uid)) => plan_orphan(cache.share(secret), name.to_owned(), uid.to_owned()),
+            // A Secret that never had a token waits for its account.
+            (None, None) => Plan::default(),
+        }
+    }
+}
+
+impl TokenController {
+    /// Adds what a client needs besides the token.
+    fn plan_content(&self, secret: ServiceAccountToken<'_>, account: ServiceAccount<'_>) -> Plan {
+        let lacks = |field| secret.data().get(field).is_none_or(str::is_empty);
+        let ca = self.root_ca_pem.as_ref().map(|pem| STANDARD.encode(pem));
+        let ca = ca.filter(|ca| secret.data().get("ca.crt") != Some(ca));
+        if lacks("token") || ca.is_none() && !lacks("namespace") {
+            return Plan::default();
+        }
+        let mut changed = secret.to_json();
+        let mut new = SecretMut::of(&mut changed);
+        if let Some(ca) = ca {
+            new.data().insert("ca.crt", ca);
+        }
+        if lacks("namespace") {
+            new.data().insert("namespace", STANDARD.encode(secret.meta().namespace()));
+        }
+        new.metadata().set_annotation(ACCOUNT_UID, account.meta().uid());
+        Action::update(Kind::ServiceAccountToken, changed).into()
+    }
+}
+
+pub(crate) fn legacy_cleaner(tuning: Tuning) -> Tuned {
+    Tuned {
+        tuning,
+        name: "legacy-serviceaccount-token-cleaner-controller",
+        watches: &[Kind::ServiceAccountToken, Kind::Pod],
+        affected: |_, change, keys| {
+            if change.kind == Kind::ServiceAccountToken {
+                keys.push(change.key());
+            }
+        },
+        plan: plan_legacy,
+    }
+}
+
+fn plan_reference(cache: &Cache, namespace: &str, account: &str, uid: &str, secret: &str) -> Plan {
     if cache.contains(Kind::ServiceAccountToken, namespace, secret)
         || !cache.contains(Kind::ServiceAccount, namespace, account)
     {
         return Plan::default();
     }
-    let [namespace, account, secret] = [namespace, account, secret].map(str::to_owned);
+    let [namespace, account, uid, secret] = [namespace, account, uid, secret].map(str::to_owned);
     // The cache has only the metadata of accounts.
     Action::live("remove a deleted token from its account", move |client| async move {
         let accounts = Kind::ServiceAccount.api_in(&client, &namespace);
-        let lists =
-            |found: &Value| ServiceAccount::of(found).secrets().iter().any(|known| known.name() == secret);
+        let lists = |found: &Value| {
+            (uid.is_empty() || meta::of(found).uid() == uid)
+                && ServiceAccount::of(found).secrets().iter().any(|known| known.name() == secret)
+        };
         if let Some(mut found) = accounts.get_opt(&account).await?.filter(lists) {
             ServiceAccountMut::of(&mut found).secrets().retain(|known| known.name() != secret);
             accounts.update(&found).await?;
@@ -84,21 +145,7 @@ fn plan_reference(cache: &Cache, namespace: &str, account: &str, secret: &str) -
     .into()
 }
 
-fn plan_orphan(context: &Context<'_>, key: &Key) -> Plan {
-    let cache = context.cache;
-    let secret = cache.get::<ServiceAccountToken>(&key.namespace, &key.name);
-    let Some(secret) = secret.filter(|secret| !secret.is_terminating()) else { return Plan::default() };
-    // A Secret that never had a token waits for its account.
-    let (Some(account), Some(uid)) =
-        (secret.meta().annotation(ACCOUNT), secret.meta().annotation(ACCOUNT_UID))
-    else {
-        return Plan::default();
-    };
-    let known = cache.get::<ServiceAccount>(&key.namespace, account);
-    if known.is_some_and(|known| known.meta().uid() == uid) {
-        return Plan::default();
-    }
-    let (secret, account, uid) = (cache.share(secret), account.to_owned(), uid.to_owned());
+fn plan_orphan(secret: Arc<Value>, account: String, uid: String) -> Plan {
     Action::live("delete the token of a deleted account", move |client| async move {
         let accounts = Kind::ServiceAccount.api_in(&client, meta::of(&secret).namespace());
         if accounts.get_opt(&account).await?.is_none_or(|found| meta::of(&found).uid() != uid) {
@@ -124,13 +171,13 @@ fn day_s(date: &str) -> Option<i64> {
 }
 
 /// The time until which a token counts as used; `None` if its label is invalid.
-fn used_until_s(secret: ServiceAccountToken<'_>) -> Option<i64> {
+fn used_until_s(secret: ServiceAccountToken<'_>, period_s: i64) -> Option<i64> {
     let created_s = secret.object_meta().creation_timestamp().unix_s()?;
     let used_s = match secret.meta().label(LAST_USED) {
         Some(date) => day_s(date)? + DAY_S,
         None => created_s,
     };
-    Some(created_s.max(used_s) + IDLE_S_MAX)
+    Some(created_s.max(used_s) + period_s)
 }
 
 /// Whether any field of a pod's spec contains this text, which may be the name of a Secret.
@@ -143,11 +190,11 @@ fn mentions(value: &Value, name: &str) -> bool {
     }
 }
 
-fn plan_legacy(context: &Context<'_>, key: &Key) -> Plan {
-    let mut plan = Plan::default();
+fn plan_legacy(tuning: &Tuning, context: &Context<'_>, key: &Key) -> Plan {
+    let (mut plan, period_s) = (Plan::default(), whole_s(tuning.token_clean_up_period));
     let secret = context.cache.get::<ServiceAccountToken>(&key.namespace, &key.name);
     let Some(secret) = secret.filter(|secret| !secret.is_terminating()) else { return plan };
-    let Some(until_s) = used_until_s(secret) else { return plan };
+    let Some(until_s) = used_until_s(secret, period_s) else { return plan };
     if until_s > context.now.wall_s {
         plan.wake_in_s(until_s - context.now.wall_s);
         return plan;
@@ -158,7 +205,7 @@ fn plan_legacy(context: &Context<'_>, key: &Key) -> Plan {
     }
     let (secret, now_s) = (context.cache.share(secret), context.now.wall_s);
     Action::live_with("clean up an unused token", move |access| async move {
-        invalidate_or_delete(&access, ServiceAccountToken::of(&secret), now_s).await?;
+        invalidate_or_delete(&access, ServiceAccountToken::of(&secret), period_s, now_s).await?;
         Ok(After::Time(DAY))
     })
     .into()
@@ -168,12 +215,13 @@ fn plan_legacy(context: &Context<'_>, key: &Key) -> Plan {
 async fn invalidate_or_delete(
     access: &Access,
     secret: ServiceAccountToken<'_>,
+    period_s: i64,
     now_s: i64,
 ) -> Result<(), Error> {
     let (client, meta) = (&access.client, secret.meta());
     let tracking = client.api("", "v1", "configmaps").namespace("kube-system").get_opt(TRACKING).await?;
     let since_s = tracking.and_then(|tracking| day_s(ConfigMap::of(&tracking).data().get("since")?));
-    if since_s.is_none_or(|since_s| since_s + DAY_S + IDLE_S_MAX > now_s) {
+    if since_s.is_none_or(|since_s| since_s + DAY_S + period_s > now_s) {
         return Ok(());
     }
     let account = meta.annotation(ACCOUNT).unwrap_or_default();
@@ -186,7 +234,7 @@ async fn invalidate_or_delete(
         return Ok(());
     }
     match meta.label(INVALID_SINCE).and_then(day_s) {
-        Some(since_s) if since_s + DAY_S + IDLE_S_MAX <= now_s => delete(client, secret).await,
+        Some(since_s) if since_s + DAY_S + period_s <= now_s => delete(client, secret).await,
         Some(_) => Ok(()),
         None => {
             let today = time::format_s(now_s);
@@ -206,13 +254,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_used_until_a_year_after_its_last_use() {
+    fn a_token_is_used_until_one_period_after_its_last_use() {
         let secret = |last: Value| json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:00Z", "labels": {LAST_USED: last}}});
         for (last, days) in
             [(json!(null), Some(365)), (json!("1970-01-11"), Some(376)), (json!("soon"), None)]
         {
             assert_eq!(
-                used_until_s(View::of(&secret(last.clone()))),
+                used_until_s(View::of(&secret(last.clone())), 365 * DAY_S),
                 days.map(|days| days * DAY_S),
                 "{last}"
             );

@@ -1,8 +1,8 @@
 //! Signs certificates with the control plane's CA.
 //!
-//! Invariants: a certificate never allows more than its request was approved for: no CA, usages as in `spec.usages`. It
-//! has the subject of the request, byte for byte. The key of the CA is never logged. Not here: approving requests
-//! (certificates.rs).
+//! Invariants: a certificate never allows more than its request was approved for: no CA, usages as in `spec.usages`. Of
+//! the request's subject it has the attributes that upstream signs; so nobody can claim a user's UID, which is another.
+//! The key of the CA is never logged. Not here: approving requests (certificates.rs).
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::nom;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer as _;
-use x509_parser::x509::AttributeTypeAndValue;
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// Source: upstream's default of `--cluster-signing-duration`.
-const VALIDITY_S_MAX: i64 = 365 * 86_400;
+const VALIDITY_S_MAX_DEFAULT: i64 = 365 * 86_400;
 /// Tolerance for clock differences.
 const BACKDATE_S: i64 = 5 * 60;
 /// From this validity on, it includes the time by which the certificate is backdated. Source: upstream's `signer.go`.
@@ -33,12 +33,22 @@ const LONG_VALIDITY_S: i64 = 8 * 3600;
 
 /// Tags of DER.
 const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+const OBJECT_IDENTIFIER: u8 = 0x06;
+const UTF8_STRING: u8 = 0x0c;
+const PRINTABLE_STRING: u8 = 0x13;
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 /// Object identifiers in DER: rsaEncryption with its NULL; id-ecPublicKey with P-256, and with P-384.
 const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
+/// The attributes of a subject that are signed, by the number that follows 2.5.4, in the order of Go's `pkix.Name`:
+/// country, province, locality, street, postal code, organization, unit, common name, serial number.
+const ATTRIBUTES: [u8; 9] = [6, 8, 7, 9, 17, ORGANIZATION, 11, COMMON_NAME, SERIAL_NUMBER];
+const COMMON_NAME: u8 = 3;
+const SERIAL_NUMBER: u8 = 5;
+const ORGANIZATION: u8 = 10;
 const PEM_LINE: usize = 64;
 
 #[derive(Debug)]
@@ -48,6 +58,7 @@ pub struct Signer {
     chain_pem: String,
     /// The end of the CA's certificate; no certificate outlasts it.
     not_after_s: i64,
+    validity_s_max: i64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -62,12 +73,8 @@ pub(super) enum RequestError {
     Content(#[from] X509Error),
     #[error(transparent)]
     KeyOrName(#[from] rcgen::Error),
-    #[error("the subject has more than one common name")]
-    CommonNames,
     #[error("a subjectAltName is not an IP address")]
     IpAddress,
-    #[error("only DNS, IP, URI and email subjectAltNames are signed")]
-    UnsupportedName,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +111,7 @@ impl Signer {
             .map_err(|error| format!("the CA's certificate: {error}"))?;
         let not_after_s =
             not_after_s(certificate_pem.as_bytes()).ok_or("the CA's certificate is unreadable")?;
-        Ok(Signer { issuer, chain_pem: String::new(), not_after_s })
+        Ok(Signer { issuer, chain_pem: String::new(), not_after_s, validity_s_max: VALIDITY_S_MAX_DEFAULT })
     }
 
     pub(super) fn has_expired(&self, now_s: i64) -> bool {
@@ -116,6 +123,12 @@ impl Signer {
         Signer { chain_pem: chain_pem.to_owned(), ..self }
     }
 
+    /// Limits the validity of certificates; `None` keeps the default of a year.
+    pub fn with_validity_max(self, validity: Option<Duration>) -> Signer {
+        let validity_s = validity.and_then(|validity| i64::try_from(validity.as_secs()).ok());
+        Signer { validity_s_max: validity_s.unwrap_or(self.validity_s_max), ..self }
+    }
+
     /// The certificate of an approved request, in PEM.
     pub(super) fn sign(
         &self,
@@ -123,7 +136,7 @@ impl Signer {
         now_s: i64,
     ) -> Result<String, SignError> {
         let requested = CertificateRequest::read(request)?;
-        let validity_s = request.spec().expiration_seconds().unwrap_or(VALIDITY_S_MAX).min(VALIDITY_S_MAX);
+        let validity_s = request.spec().expiration_seconds().unwrap_or(i64::MAX).min(self.validity_s_max);
         let mut parameters = CertificateParams::default();
         parameters.subject_alt_names = requested.names;
         parameters.is_ca = IsCa::ExplicitNoCa;
@@ -132,7 +145,8 @@ impl Signer {
         parameters.serial_number = Some(serial.expose().to_vec().into());
         parameters.use_authority_key_identifier_extension = true;
         (parameters.key_usages, parameters.extended_key_usages) = usages(request);
-        let end_s = now_s + validity_s - if validity_s < LONG_VALIDITY_S { 0 } else { BACKDATE_S };
+        let end_s =
+            now_s.saturating_add(validity_s) - if validity_s < LONG_VALIDITY_S { 0 } else { BACKDATE_S };
         set_validity(&mut parameters, now_s - BACKDATE_S, end_s.min(self.not_after_s));
         let certificate = parameters.signed_by(&requested.key, &self.issuer)?;
         let certificate = with_subject(certificate.der(), &requested.subject, self.issuer.key())
@@ -236,6 +250,7 @@ fn set_validity(parameters: &mut CertificateParams, begin_s: i64, end_s: i64) {
 
 fn usages(request: CertificateSigningRequest<'_>) -> (Vec<KeyUsagePurpose>, Vec<ExtendedKeyUsagePurpose>) {
     let (mut key, mut extended) = (Vec::new(), Vec::new());
+    let other = |identifier: &[u64]| ExtendedKeyUsagePurpose::Other(identifier.to_vec());
     for usage in request.spec().usages() {
         match usage {
             "signing" | "digital signature" => key.push(KeyUsagePurpose::DigitalSignature),
@@ -243,6 +258,10 @@ fn usages(request: CertificateSigningRequest<'_>) -> (Vec<KeyUsagePurpose>, Vec<
             "key encipherment" => key.push(KeyUsagePurpose::KeyEncipherment),
             "key agreement" => key.push(KeyUsagePurpose::KeyAgreement),
             "data encipherment" => key.push(KeyUsagePurpose::DataEncipherment),
+            "cert sign" => key.push(KeyUsagePurpose::KeyCertSign),
+            "crl sign" => key.push(KeyUsagePurpose::CrlSign),
+            "encipher only" => key.push(KeyUsagePurpose::EncipherOnly),
+            "decipher only" => key.push(KeyUsagePurpose::DecipherOnly),
             "any" => extended.push(ExtendedKeyUsagePurpose::Any),
             "server auth" => extended.push(ExtendedKeyUsagePurpose::ServerAuth),
             "client auth" => extended.push(ExtendedKeyUsagePurpose::ClientAuth),
@@ -250,22 +269,24 @@ fn usages(request: CertificateSigningRequest<'_>) -> (Vec<KeyUsagePurpose>, Vec<
             "email protection" | "s/mime" => extended.push(ExtendedKeyUsagePurpose::EmailProtection),
             "timestamping" => extended.push(ExtendedKeyUsagePurpose::TimeStamping),
             "ocsp signing" => extended.push(ExtendedKeyUsagePurpose::OcspSigning),
+            "ipsec end system" => extended.push(other(&[1, 3, 6, 1, 5, 5, 7, 3, 5])),
+            "ipsec tunnel" => extended.push(other(&[1, 3, 6, 1, 5, 5, 7, 3, 6])),
+            "ipsec user" => extended.push(other(&[1, 3, 6, 1, 5, 5, 7, 3, 7])),
+            "microsoft sgc" => extended.push(other(&[1, 3, 6, 1, 4, 1, 311, 10, 3, 3])),
+            "netscape sgc" => extended.push(other(&[2, 16, 840, 1, 113_730, 4, 1])),
             _ => {}
         }
     }
+    // Two names mean the protection of email.
+    extended.sort_by_key(|usage| *usage == ExtendedKeyUsagePurpose::EmailProtection);
+    extended.dedup();
     (key, extended)
 }
 
 impl CertificateRequest {
     /// Whether it has a subjectAltName of this kind: `DNS`, `Email`, `IP` or `URI`.
     pub(super) fn has_name(&self, kind: &str) -> bool {
-        self.names.iter().any(|name| match name {
-            SanType::DnsName(_) => kind == "DNS",
-            SanType::Rfc822Name(_) => kind == "Email",
-            SanType::IpAddress(_) => kind == "IP",
-            SanType::URI(_) => kind == "URI",
-            _ => false,
-        })
+        self.names.iter().any(|name| kind_of(name) == kind)
     }
 
     pub(super) fn read(request: CertificateSigningRequest<'_>) -> Result<CertificateRequest, RequestError> {
@@ -274,36 +295,73 @@ impl CertificateRequest {
         let (_, parsed) = X509CertificationRequest::from_der(&pem.contents)?;
         parsed.verify_signature()?;
         let info = &parsed.certification_request_info;
-        let mut common_names = texts(info.subject.iter_common_name())?;
-        if common_names.len() > 1 {
-            return Err(RequestError::CommonNames);
-        }
         let extensions = parsed.requested_extensions().into_iter().flatten();
         let alternatives = extensions.filter_map(|extension| match extension {
             ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
             _ => None,
         });
-        let names =
-            alternatives.flatten().map(alternative).collect::<Result<Vec<SanType>, RequestError>>()?;
+        let names = alternatives.flatten().filter_map(|name| alternative(name).transpose());
+        let mut names = names.collect::<Result<Vec<SanType>, RequestError>>()?;
+        names.sort_by_key(kind_of);
         Ok(CertificateRequest {
-            common_name: common_names.pop().unwrap_or_default(),
-            organizations: texts(info.subject.iter_organization())?,
-            subject: info.subject.as_raw().to_vec(),
+            common_name: values(&info.subject, COMMON_NAME)?.pop().unwrap_or_default(),
+            organizations: values(&info.subject, ORGANIZATION)?,
+            subject: subject(&info.subject)?,
             names,
             key: SubjectPublicKeyInfo::from_der(info.subject_pki.raw)?,
         })
     }
 }
 
-/// An unreadable value is an error, because other programs might be able to read it.
-fn texts<'p, 'a: 'p>(
-    parts: impl Iterator<Item = &'p AttributeTypeAndValue<'a>>,
-) -> Result<Vec<String>, RequestError> {
-    parts.map(|part| Ok(part.as_str()?.to_owned())).collect()
+/// The values of one of the `ATTRIBUTES`. Of several common names or serial numbers the last one counts, as in Go.
+fn values(name: &X509Name<'_>, attribute: u8) -> Result<Vec<String>, RequestError> {
+    let is_wanted = |part: &&AttributeTypeAndValue<'_>| part.attr_type().as_bytes() == identifier(attribute);
+    let values = name.iter_attributes().filter(is_wanted).map(|part| Ok(part.as_str()?.to_owned()));
+    let mut values = values.collect::<Result<Vec<String>, RequestError>>()?;
+    if matches!(attribute, COMMON_NAME | SERIAL_NUMBER) {
+        values = values.pop().filter(|last| !last.is_empty()).into_iter().collect();
+    }
+    Ok(values)
 }
 
-fn alternative(name: &GeneralName<'_>) -> Result<SanType, RequestError> {
-    Ok(match name {
+/// Of one of the `ATTRIBUTES`, as the content of its DER element.
+fn identifier(attribute: u8) -> [u8; 3] {
+    [0x55, 0x04, attribute]
+}
+
+/// The subject of the certificate for a request with this one, in DER.
+fn subject(requested: &X509Name<'_>) -> Result<Vec<u8>, RequestError> {
+    let is_printable = |letter: char| letter.is_ascii_alphanumeric() || " '()+,-./:=?".contains(letter);
+    let mut sets = Vec::new();
+    for attribute in ATTRIBUTES {
+        let pair = |value: &String| {
+            let tag = if value.chars().all(is_printable) { PRINTABLE_STRING } else { UTF8_STRING };
+            element(
+                SEQUENCE,
+                &[&element(OBJECT_IDENTIFIER, &[&identifier(attribute)]), &element(tag, &[value.as_bytes()])],
+            )
+        };
+        let mut pairs: Vec<Vec<u8>> = values(requested, attribute)?.iter().map(pair).collect();
+        // DER requires it of a set.
+        pairs.sort_unstable();
+        sets.extend((!pairs.is_empty()).then(|| element(SET, &[&pairs.concat()])));
+    }
+    Ok(element(SEQUENCE, &[&sets.concat()]))
+}
+
+/// Certificates list their names in the alphabetical order of these.
+fn kind_of(name: &SanType) -> &'static str {
+    match name {
+        SanType::DnsName(_) => "DNS",
+        SanType::Rfc822Name(_) => "Email",
+        SanType::IpAddress(_) => "IP",
+        _ => "URI",
+    }
+}
+
+/// `None` for the kinds of names that are left out of certificates.
+fn alternative(name: &GeneralName<'_>) -> Result<Option<SanType>, RequestError> {
+    Ok(Some(match name {
         GeneralName::DNSName(name) => SanType::DnsName((*name).try_into()?),
         GeneralName::RFC822Name(name) => SanType::Rfc822Name((*name).try_into()?),
         GeneralName::URI(name) => SanType::URI((*name).try_into()?),
@@ -312,8 +370,8 @@ fn alternative(name: &GeneralName<'_>) -> Result<SanType, RequestError> {
             let address = address.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
             SanType::IpAddress(address.map_err(|_| RequestError::IpAddress)?)
         }
-        _ => return Err(RequestError::UnsupportedName),
-    })
+        _ => return Ok(None),
+    }))
 }
 
 #[cfg(test)]
@@ -342,6 +400,9 @@ mod tests {
         params.distinguished_name.push(DnType::OrganizationName, "dev");
         // The same attribute under another type, because rcgen accepts one value per type.
         params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 10]), "ops");
+        params
+            .distinguished_name
+            .push(DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57_683, 2]), "a claimed UID");
         let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
         let request = json!({"spec": {"request": STANDARD.encode(request), "usages": ["client auth"]}});
         assert_eq!(CertificateRequest::read(View::of(&request)).unwrap().organizations, ["dev", "ops"]);
@@ -351,7 +412,7 @@ mod tests {
         assert!(rest.is_empty());
         let (rest, certificate) = X509Certificate::from_der(&pem.contents).unwrap();
         assert!(rest.is_empty());
-        assert_eq!(certificate.subject().to_string(), "CN=jane, O=dev, O=ops");
+        assert_eq!(certificate.subject().to_string(), "O=dev + O=ops, CN=jane");
         let (_, ca) = X509Certificate::from_der(ca.der()).unwrap();
         certificate.verify_signature(Some(ca.public_key())).unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();

@@ -8,7 +8,6 @@ const CLOUD: &str = "it is for the controllers of a cloud, which a cloud-control
 const DEFAULT: &str = "the controllers keep to the default of kube-controller-manager";
 const LEASE: &str =
     "instances always take turns by the Lease kube-system/binnacle-controllers, with the default times";
-const MASKS: &str = "a node gets a /24, or a /64";
 const REQUESTS: &str = "the rate of requests has no limit, but their number at a time has";
 const SIGNER: &str = "all signers use --cluster-signing-cert-file";
 const VOLUMES: &str = "no volume plugin is built in, and no file is touched";
@@ -20,7 +19,6 @@ pub(super) const ROWS: &[Row] = &[
     ("cloud-config", NONE, CLOUD),
     ("cloud-provider", Values(&["external"]), CLOUD),
     ("cluster-name", Any, CLOUD),
-    ("cluster-signing-duration", Values(&["8760h"]), DEFAULT),
     ("cluster-signing-kube-apiserver-client-cert-file", NONE, SIGNER),
     ("cluster-signing-kube-apiserver-client-key-file", NONE, SIGNER),
     ("cluster-signing-kubelet-client-cert-file", NONE, SIGNER),
@@ -83,9 +81,6 @@ pub(super) const ROWS: &[Row] = &[
     ("mirroring-endpointslice-updates-batch-period", Values(&["0"]), AT_ONCE),
     ("mirroring-max-endpoints-per-subset", Values(&["1000"]), DEFAULT),
     ("namespace-sync-period", Any, AT_ONCE),
-    ("node-cidr-mask-size", Values(&["0", "24"]), MASKS),
-    ("node-cidr-mask-size-ipv4", Values(&["0", "24"]), MASKS),
-    ("node-cidr-mask-size-ipv6", Values(&["0", "64"]), MASKS),
     ("node-eviction-rate", Values(&["0.1"]), DEFAULT),
     ("node-monitor-grace-period", Values(&["50s"]), DEFAULT),
     ("node-monitor-period", Any, AT_ONCE),
@@ -101,7 +96,6 @@ pub(super) const ROWS: &[Row] = &[
     ("route-reconciliation-period", Any, CLOUD),
     ("secondary-node-eviction-rate", Values(&["0.01"]), DEFAULT),
     ("service-account-private-key-file", Any, "our API server makes the tokens in Secrets itself"),
-    ("service-cluster-ip-range", Any, "it is not left out of --cluster-cidr, so the two must not overlap"),
     ("terminated-pod-gc-threshold", Values(&["12500"]), DEFAULT),
     ("unhealthy-zone-threshold", Values(&["0.55"]), DEFAULT),
 ];

@@ -1,23 +1,34 @@
 //! Assigns each node a range of pod addresses, if the cluster's range is configured.
 //!
-//! Invariant: a single key stands for all nodes, and the writes of a plan are in the cache before the next one, so no
-//! two nodes get the same range. Source of rules and texts: upstream's `pkg/controller/nodeipam`, `RangeAllocator`.
+//! Invariants: a single key stands for all nodes, and the writes of a plan are in the cache before the next one, so no
+//! two nodes get the same range. Ranges are assigned in turn, because routes to a deleted node may outlast it.
+//! Source of rules and texts: upstream's `pkg/controller/nodeipam`, `RangeAllocator`.
 
-use apimachinery::cidr::{Family, Range};
+mod ranges;
+
+use apimachinery::cidr::Range;
 use apimachinery::views::corev1::{Node, NodeMut};
 use reconciler::prelude::*;
 use serde_json::json;
 
-/// Source: upstream's defaults of `--node-cidr-mask-size-ipv4` and `-ipv6`.
-const LENGTH_V4: u32 = 24;
-const LENGTH_V6: u32 = 64;
+pub use ranges::PodRanges;
+pub(crate) use ranges::{ClusterRanges, MaskSizes};
+
 /// Limit of nodes per plan.
 const BURST_MAX: usize = 500;
 
 /// The only key stands for all nodes.
 pub(crate) struct NodeIpamController {
     /// Empty if another program assigns the ranges.
-    pub(crate) ranges: PodRanges,
+    ranges: PodRanges,
+    /// For each of the cluster's ranges, the number of the part at which the search for a free one begins.
+    next: Vec<u128>,
+}
+
+impl NodeIpamController {
+    pub(crate) fn new(ranges: PodRanges) -> NodeIpamController {
+        NodeIpamController { next: vec![0; ranges.pools.len()], ranges }
+    }
 }
 
 impl Controller for NodeIpamController {
@@ -30,101 +41,47 @@ impl Controller for NodeIpamController {
     }
 
     fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        if !self.ranges.0.is_empty()
-            && change.of::<Node>().is_some_and(|node| node.differs(|node| node.spec().pod_cidr()))
-        {
-            keys.push(Key::new("", ""));
+        let node = change.of::<Node>().filter(|node| node.differs(|node| node.spec().pod_cidr()));
+        let Some(node) = node.filter(|_| !self.ranges.pools.is_empty()) else { return };
+        keys.push(Key::new("", ""));
+        if let Some((_, assigned)) = node.old.zip(node.new) {
+            for (pool, next) in self.ranges.pools.iter().zip(&mut self.next) {
+                if let Some((_, last)) = ranges_of(assigned).find_map(|range| pool.numbers_of(range)) {
+                    *next = last.saturating_add(1);
+                }
+            }
         }
     }
 
     fn plan(&self, context: &Context<'_>, _: &Key) -> Plan {
-        plan(&self.ranges, context)
-    }
-}
-
-/// The ranges to divide among nodes: one, or one per address family.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodRanges(Vec<Range>);
-
-impl std::str::FromStr for PodRanges {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<PodRanges, String> {
-        PodRanges::parse(text).map_err(|error| error.to_string())
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum PodRangesError {
-    #[error("{0:?} is not a range like 10.244.0.0/16")]
-    Invalid(String),
-    #[error("{range} is smaller than the part of one node, /{length}")]
-    TooSmall { range: String, length: u32 },
-    #[error("at most one range of each family of addresses")]
-    RepeatedFamily,
-}
-
-impl PodRanges {
-    fn parse(text: &str) -> Result<PodRanges, PodRangesError> {
-        let mut ranges = Vec::new();
-        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            let range = Range::parse(part).ok_or_else(|| PodRangesError::Invalid(part.to_owned()))?;
-            if !range.has_parts(length(range)) {
-                return Err(PodRangesError::TooSmall { range: part.to_owned(), length: length(range) });
-            }
-            if ranges.iter().any(|known: &Range| known.family() == range.family()) {
-                return Err(PodRangesError::RepeatedFamily);
-            }
-            ranges.push(range);
+        let mut plan = Plan::default();
+        let nodes = || context.cache.all::<Node>();
+        let waits = |node: Node<'_>| node.spec().pod_cidr().is_empty() && !node.is_terminating();
+        if !nodes().any(&waits) {
+            return plan;
         }
-        Ok(PodRanges(ranges))
-    }
-}
-
-fn length(range: Range) -> u32 {
-    if range.family() == Family::V6 { LENGTH_V6 } else { LENGTH_V4 }
-}
-
-/// Numbers of free subranges, in order. `taken` contains the first and the last number of each node's range.
-fn free(mut taken: Vec<(u128, u128)>) -> impl Iterator<Item = u128> {
-    taken.sort_unstable();
-    let (mut next, mut taken) = (0_u128, taken.into_iter().peekable());
-    std::iter::from_fn(move || {
-        while let Some((_, last)) = taken.next_if(|(first, _)| *first <= next) {
-            next = next.max(last.saturating_add(1));
+        let taken: Vec<Range> =
+            nodes().flat_map(ranges_of).chain(self.ranges.reserved.iter().copied()).collect();
+        let mut free: Vec<_> =
+            self.ranges.pools.iter().zip(&self.next).map(|(pool, next)| pool.free(&taken, *next)).collect();
+        for node in nodes().filter(|node| waits(*node)).take(BURST_MAX) {
+            let parts: Option<Vec<String>> = free.iter_mut().map(Iterator::next).collect();
+            let Some(parts) = parts.filter(|parts| !parts.is_empty()) else {
+                let text = format!("Node {} status is now: CIDRNotAvailable", node.meta().name());
+                plan.push(Action::event(node, "CIDRNotAvailable", text));
+                continue;
+            };
+            let mut changed = node.to_json();
+            NodeMut::of(&mut changed).spec().pod_cidr().set(&parts[0]);
+            NodeMut::of(&mut changed).spec().pod_cidrs().set_json(json!(parts));
+            plan.push(Action::update(Kind::Node, changed));
         }
-        next += 1;
-        Some(next - 1)
-    })
+        plan
+    }
 }
 
-fn plan(ranges: &PodRanges, context: &Context<'_>) -> Plan {
-    let mut plan = Plan::default();
-    let nodes = || context.cache.all::<Node>();
-    let waits = |node: Node<'_>| node.spec().pod_cidr().is_empty() && !node.is_terminating();
-    if !nodes().any(&waits) {
-        return plan;
-    }
-    let parts_of = |range: &Range| {
-        let (range, length) = (*range, length(*range));
-        let known = nodes().flat_map(|node| node.spec().pod_cidrs());
-        let taken = known.filter_map(|known| range.parts_of(Range::parse(known)?, length));
-        free(taken.collect()).map_while(move |number| range.part(length, number))
-    };
-    let mut free: Vec<_> = ranges.0.iter().map(parts_of).collect();
-    for node in nodes().filter(|node| waits(*node)).take(BURST_MAX) {
-        let parts: Option<Vec<String>> = free.iter_mut().map(Iterator::next).collect();
-        let Some(parts) = parts.filter(|parts| !parts.is_empty()) else {
-            let text = format!("Node {} status is now: CIDRNotAvailable", node.meta().name());
-            plan.push(Action::event(node, "CIDRNotAvailable", text));
-            continue;
-        };
-        let mut changed = node.to_json();
-        NodeMut::of(&mut changed).spec().pod_cidr().set(&parts[0]);
-        NodeMut::of(&mut changed).spec().pod_cidrs().set_json(json!(parts));
-        plan.push(Action::update(Kind::Node, changed));
-    }
-    plan
+fn ranges_of(node: Node<'_>) -> impl Iterator<Item = Range> {
+    node.spec().pod_cidrs().iter().filter_map(Range::parse)
 }
 
 #[cfg(test)]
@@ -135,7 +92,7 @@ mod tests {
     #[test]
     fn every_node_gets_a_part_of_its_own() {
         let mut cluster = TestCluster::new(0);
-        cluster.add(NodeIpamController { ranges: "10.244.0.0/22,fd00::/48".parse().unwrap() });
+        cluster.add(NodeIpamController::new("10.244.0.0/22,fd00::/48".parse().unwrap()));
         let taken = json!({"metadata": {"name": "b"}, "spec": {"podCIDR": "10.244.1.0/24", "podCIDRs": ["10.244.1.0/24"]}});
         cluster.create(Kind::Node, taken).unwrap();
         for name in ["a", "c", "d", "e"] {
@@ -151,12 +108,5 @@ mod tests {
         assert!(
             cluster.events.contains(&"CIDRNotAvailable: Node e status is now: CIDRNotAvailable".to_owned())
         );
-    }
-
-    #[test]
-    fn ranges_that_no_node_can_use_are_refused() {
-        for text in ["10.244.0.0", "10.244.0.0/25", "10.0.0.0/16,10.1.0.0/16"] {
-            assert!(text.parse::<PodRanges>().is_err(), "{text}");
-        }
     }
 }
