@@ -24,6 +24,7 @@ use crate::identities::Identities;
 use crate::nodes::node_ipam::{ClusterRanges, MaskSizes, PodRanges};
 use crate::registry::Selection;
 use crate::run::{Config, run};
+use crate::tuning::Tuning;
 
 /// Source: kube-controller-manager's default.
 const SECURE_PORT: u16 = 10_257;
@@ -71,6 +72,8 @@ struct Flags {
     /// Longest validity of a signed certificate [default: 8760h]
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     cluster_signing_duration: Option<Duration>,
+    #[command(flatten)]
+    tuning: Tuning,
     /// Each controller acts as its own service account in kube-system [default: if the API server issues and accepts
     /// their tokens]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
@@ -125,6 +128,7 @@ pub struct Options {
     pub pod_ranges: PodRanges,
     /// For [`Signer::with_validity_max`].
     pub signing_duration: Option<Duration>,
+    pub tuning: Tuning,
 }
 
 /// The other flags are only checked.
@@ -140,7 +144,8 @@ fn parse(arguments: Vec<OsString>) -> Result<(Flags, Options), clap::Error> {
             .without(&flags.service_cluster_ip_range.0),
         GoBool(false) => PodRanges::default(),
     };
-    let options = Options { pod_ranges, signing_duration: flags.cluster_signing_duration };
+    let options =
+        Options { pod_ranges, signing_duration: flags.cluster_signing_duration, tuning: flags.tuning };
     Ok((flags, options))
 }
 
@@ -165,6 +170,7 @@ fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error
             GoBool(false) => format!("{},-garbage-collector-controller", flags.controllers).parse()?,
         },
         pod_ranges: options.pod_ranges,
+        tuning: options.tuning,
         identities: match flags.use_service_account_credentials {
             None => Identities::Detect,
             Some(GoBool(true)) => Identities::ServiceAccounts,

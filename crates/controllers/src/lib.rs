@@ -25,6 +25,7 @@ mod workloads;
 
 // Shared by several areas.
 mod selectors;
+mod tuning;
 
 #[cfg(test)]
 mod test_cluster;
@@ -35,3 +36,4 @@ pub use nodes::node_ipam::PodRanges;
 pub use registry::Selection;
 pub use run::{Config, run};
 pub use simulator::run as simulate_nodes;
+pub use tuning::Tuning;

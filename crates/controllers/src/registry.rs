@@ -6,6 +6,7 @@ use reconciler::Controller;
 
 use crate::auth::signer::Signer;
 use crate::nodes::node_ipam::PodRanges;
+use crate::tuning::Tuning;
 use crate::{auth, devices, lifecycle, network, nodes, storage, workloads};
 
 /// What controllers take from the configuration.
@@ -14,10 +15,12 @@ pub(crate) struct Settings {
     pub(crate) root_ca_pem: Option<String>,
     pub(crate) signer: Option<Arc<Signer>>,
     pub(crate) pod_ranges: PodRanges,
+    pub(crate) tuning: Tuning,
 }
 
 /// All implemented controllers.
 pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
+    let tuning = settings.tuning;
     vec![
         Box::new(auth::bootstrap::CLEANING),
         Box::new(auth::bootstrap::SIGNING),
@@ -28,26 +31,26 @@ pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(auth::service_account::CONTROLLER),
         Box::new(auth::service_account::RootCaPublisher { pem: settings.root_ca_pem.clone() }),
         Box::new(auth::service_account_token::TokenController { root_ca_pem: settings.root_ca_pem.clone() }),
-        Box::new(auth::service_account_token::LEGACY_CLEANER),
+        Box::new(auth::service_account_token::legacy_cleaner(tuning)),
         Box::new(devices::device_taint_eviction::DeviceTaintEvictionController::default()),
         Box::new(devices::resource_claim::CONTROLLER),
         Box::new(lifecycle::garbage_collector::GarbageCollector::default()),
         Box::new(lifecycle::namespace::CONTROLLER),
         Box::new(lifecycle::resource_quota::ResourceQuotaController::default()),
-        Box::new(network::endpoint_slice::EndpointSliceController::default()),
-        Box::new(network::endpoint_slice::mirroring::CONTROLLER),
+        Box::new(network::endpoint_slice::EndpointSliceController::new(tuning)),
+        Box::new(network::endpoint_slice::mirroring::controller(tuning)),
         Box::new(network::endpoints::EndpointsController::default()),
         Box::new(network::service_cidr::CONTROLLER),
         Box::new(network::service_lb::CONTROLLER),
         Box::new(nodes::node_ipam::NodeIpamController::new(settings.pod_ranges.clone())),
-        Box::new(nodes::node_lifecycle::NodeLifecycleController::default()),
-        Box::new(nodes::pod_gc::PodGcController::default()),
+        Box::new(nodes::node_lifecycle::NodeLifecycleController::new(tuning)),
+        Box::new(nodes::pod_gc::PodGcController::new(tuning)),
         Box::new(nodes::taint_eviction::TaintEvictionController::default()),
         Box::new(nodes::ttl::CONTROLLER),
-        Box::new(storage::attach_detach::AttachDetachController::default()),
+        Box::new(storage::attach_detach::AttachDetachController::new(tuning)),
         Box::new(storage::ephemeral::CONTROLLER),
         Box::new(storage::expand::CONTROLLER),
-        Box::new(storage::persistent_volume::CONTROLLER),
+        Box::new(storage::persistent_volume::controller(tuning)),
         Box::new(storage::pv_protection::CONTROLLER),
         Box::new(storage::pvc_protection::CONTROLLER),
         Box::new(storage::vac_protection::CONTROLLER),
@@ -55,7 +58,7 @@ pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(workloads::daemon_set::DaemonSetController::default()),
         Box::new(workloads::deployment::CONTROLLER),
         Box::new(workloads::disruption::DisruptionController),
-        Box::new(workloads::horizontal_pod_autoscaler::HorizontalController::default()),
+        Box::new(workloads::horizontal_pod_autoscaler::HorizontalController::new(tuning.autoscaler)),
         Box::new(workloads::job::JobController::default()),
         Box::new(workloads::replica_set::REPLICA_SETS),
         Box::new(workloads::replica_set::REPLICATION_CONTROLLERS),

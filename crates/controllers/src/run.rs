@@ -14,6 +14,7 @@ use crate::identities::Identities;
 use crate::nodes::node_ipam::PodRanges;
 use crate::registry::{self, Selection, Settings};
 use crate::takeover;
+use crate::tuning::Tuning;
 
 /// How the controllers run.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +31,7 @@ pub struct Config {
     /// Nodes without a `podCIDR` get a part of these ranges.
     pub pod_ranges: PodRanges,
     pub identities: Identities,
+    pub tuning: Tuning,
 }
 
 /// Runs until `shutdown`.
@@ -51,8 +53,12 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
     let recorder = EventRecorder::start(&client, "binnacle-controllers", &config.identity, ended.clone());
     let recorder = recorder.for_controllers();
     let (mut held, mut following) = takeover::follow(&client, ended.clone());
-    let settings =
-        Settings { root_ca_pem: config.root_ca_pem, signer: config.signer, pod_ranges: config.pod_ranges };
+    let settings = Settings {
+        root_ca_pem: config.root_ca_pem,
+        signer: config.signer,
+        pod_ranges: config.pod_ranges,
+        tuning: config.tuning,
+    };
     loop {
         tokio::select! {
             () = ended.cancelled() => return Handover::ReleaseLease,

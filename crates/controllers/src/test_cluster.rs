@@ -20,6 +20,7 @@ use reconciler::prelude::*;
 use reconciler::{Failure, Part, Verb};
 use serde_json::json;
 
+use crate::command::parse_options;
 use crate::registry::{self, Settings};
 
 type Task = (usize, Key);
@@ -55,7 +56,15 @@ pub(crate) struct TestCluster {
 impl TestCluster {
     /// With this many simulated nodes.
     pub(crate) fn new(count: u16) -> TestCluster {
-        let mut controllers = registry::all(&Settings::default());
+        TestCluster::with_flags(count, "")
+    }
+
+    /// The flags are separated by spaces.
+    pub(crate) fn with_flags(count: u16, flags: &str) -> TestCluster {
+        let options = parse_options(flags.split_whitespace().map(Into::into).collect()).unwrap();
+        let settings =
+            Settings { pod_ranges: options.pod_ranges, tuning: options.tuning, ..Settings::default() };
+        let mut controllers = registry::all(&settings);
         controllers.extend(simulator::controllers(count));
         let mut cluster = TestCluster {
             cache: Cache::default(),
@@ -77,8 +86,7 @@ impl TestCluster {
         cluster
     }
 
-    /// Adds a controller with other settings than the default.
-    pub(crate) fn add(&mut self, controller: impl Controller + 'static) {
+    fn add(&mut self, controller: impl Controller + 'static) {
         self.controllers.push(Box::new(controller));
     }
 

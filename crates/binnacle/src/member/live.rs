@@ -109,6 +109,7 @@ pub(super) fn controllers(plan: &Plan, pki: &Pki) -> Result<controllers::Config>
         signer: Some(pki.signer()?.with_validity_max(plan.parts.controllers.signing_duration).into()),
         controllers: plan.controllers.clone(),
         pod_ranges: plan.parts.controllers.pod_ranges.clone().without(plan.service_ranges.all()),
+        tuning: plan.parts.controllers.tuning,
         ..controllers::Config::default()
     })
 }

@@ -5,7 +5,6 @@ use goflags::inert::{NONE, Row};
 
 const AT_ONCE: &str = "the controllers act when an object changes, not in periods";
 const CLOUD: &str = "it is for the controllers of a cloud, which a cloud-controller-manager runs";
-const DEFAULT: &str = "the controllers keep to the default of kube-controller-manager";
 const LEASE: &str =
     "instances always take turns by the Lease kube-system/binnacle-controllers, with the default times";
 const REQUESTS: &str = "the rate of requests has no limit, but their number at a time has";
@@ -51,22 +50,14 @@ pub(super) const ROWS: &[Row] = &[
     ("controller-shutdown-timeout", Any, "at a stop, requests under way get 5 s"),
     ("controller-start-interval", Any, AT_ONCE),
     ("disable-attach-detach-reconcile-sync", AnySwitch, AT_ONCE),
-    ("disable-force-detach-on-timeout", Switch(false), DEFAULT),
-    ("enable-dynamic-provisioning", Switch(true), DEFAULT),
     ("enable-hostpath-provisioner", Switch(false), VOLUMES),
     ("enable-leader-migration", Switch(false), LEASE),
     ("endpoint-updates-batch-period", Values(&["0"]), AT_ONCE),
     ("endpointslice-updates-batch-period", Values(&["0"]), AT_ONCE),
     ("external-cloud-volume-plugin", NONE, CLOUD),
     ("flex-volume-plugin-dir", Any, VOLUMES),
-    ("horizontal-pod-autoscaler-cpu-initialization-period", Values(&["5m"]), DEFAULT),
-    ("horizontal-pod-autoscaler-downscale-stabilization", Values(&["5m"]), DEFAULT),
-    ("horizontal-pod-autoscaler-initial-readiness-delay", Values(&["30s"]), DEFAULT),
-    ("horizontal-pod-autoscaler-sync-period", Values(&["15s"]), DEFAULT),
-    ("horizontal-pod-autoscaler-tolerance", Values(&["0.1"]), DEFAULT),
     ("kube-api-burst", NONE, REQUESTS),
     ("kube-api-qps", NONE, REQUESTS),
-    ("large-cluster-size-threshold", Values(&["50"]), DEFAULT),
     ("leader-elect", AnySwitch, LEASE),
     ("leader-elect-lease-duration", Values(&["15s"]), LEASE),
     ("leader-elect-renew-deadline", Values(&["10s"]), LEASE),
@@ -74,17 +65,11 @@ pub(super) const ROWS: &[Row] = &[
     ("leader-elect-resource-namespace", Values(&["kube-system"]), LEASE),
     ("leader-elect-retry-period", Values(&["2s"]), LEASE),
     ("leader-migration-config", NONE, LEASE),
-    ("legacy-service-account-token-clean-up-period", Values(&["8760h"]), DEFAULT),
-    ("max-endpoints-per-slice", Values(&["100"]), DEFAULT),
     ("min-resync-period", Any, AT_ONCE),
     ("mirroring-concurrent-service-endpoint-syncs", Any, WORKERS),
     ("mirroring-endpointslice-updates-batch-period", Values(&["0"]), AT_ONCE),
-    ("mirroring-max-endpoints-per-subset", Values(&["1000"]), DEFAULT),
     ("namespace-sync-period", Any, AT_ONCE),
-    ("node-eviction-rate", Values(&["0.1"]), DEFAULT),
-    ("node-monitor-grace-period", Values(&["50s"]), DEFAULT),
     ("node-monitor-period", Any, AT_ONCE),
-    ("node-startup-grace-period", Values(&["1m"]), DEFAULT),
     ("pv-recycler-increment-timeout-nfs", Any, VOLUMES),
     ("pv-recycler-minimum-timeout-hostpath", Any, VOLUMES),
     ("pv-recycler-minimum-timeout-nfs", Any, VOLUMES),
@@ -94,8 +79,5 @@ pub(super) const ROWS: &[Row] = &[
     ("pvclaimbinder-sync-period", Any, AT_ONCE),
     ("resource-quota-sync-period", Any, AT_ONCE),
     ("route-reconciliation-period", Any, CLOUD),
-    ("secondary-node-eviction-rate", Values(&["0.01"]), DEFAULT),
     ("service-account-private-key-file", Any, "our API server makes the tokens in Secrets itself"),
-    ("terminated-pod-gc-threshold", Values(&["12500"]), DEFAULT),
-    ("unhealthy-zone-threshold", Values(&["0.55"]), DEFAULT),
 ];

@@ -25,12 +25,14 @@ use serde_json::json;
 use self::packing::{Draft, Groups};
 use self::writes::{Writes, known_slices, new_slice, services_named};
 use super::endpoints::{self, target};
+use crate::tuning::Tuning;
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 #[derive(Default)]
 pub(crate) struct EndpointSliceController {
+    tuning: Tuning,
     /// Services whose hints follow the CPUs of the zones.
     balanced: Mutex<BTreeSet<Key>>,
 }
@@ -74,6 +76,10 @@ impl Controller for EndpointSliceController {
 }
 
 impl EndpointSliceController {
+    pub(crate) fn new(tuning: Tuning) -> EndpointSliceController {
+        EndpointSliceController { tuning, ..EndpointSliceController::default() }
+    }
+
     fn plan_service(&self, context: &Context<'_>, service: Service<'_>) -> Plan {
         let (cache, mut plan) = (context.cache, Plan::default());
         let has_node = |pod: &PodSummary<'_>| {
@@ -93,7 +99,12 @@ impl EndpointSliceController {
         for family in families.unwrap_or_else(|| vec!["IPv4", "IPv6"]) {
             let own =
                 known.extract_if(.., |slice| slice.address_type() == family && is_owned(*slice)).collect();
-            let (mut drafts, obsolete) = packing::pack(own, groups(cache, service, &pods, family), &labels);
+            let (mut drafts, obsolete) = packing::pack(
+                own,
+                groups(cache, service, &pods, family),
+                &labels,
+                self.tuning.max_endpoints_per_slice,
+            );
             plan.actions.extend(self.set_hints(cache, service, family, &mut drafts));
             writes.obsolete.extend(obsolete);
             for Draft { old, ports, endpoints, .. } in drafts {
@@ -233,16 +244,19 @@ mod tests {
 
     #[test]
     fn a_service_has_a_slice_for_each_family_and_for_each_hundred_pods() {
-        let mut cluster = TestCluster::new(2);
-        cluster.create(Kind::ReplicaSet, workload("web", 101, "web:1")).unwrap();
-        cluster.settle();
-        let spec =
-            json!({"selector": {"app": "web"}, "ports": [{"port": 80}], "ipFamilies": ["IPv6", "IPv4"]});
-        cluster.create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": spec})).unwrap();
-        cluster.settle();
-        let slices = cluster.cache.all::<EndpointSlice>();
-        let mut sizes: Vec<_> = slices.map(|slice| (slice.address_type(), slice.endpoints().len())).collect();
-        sizes.sort_unstable();
-        assert_eq!(sizes, [("IPv4", 1), ("IPv4", 100), ("IPv6", 0)]);
+        for (flags, full) in [("", 100), ("--max-endpoints-per-slice=60", 60)] {
+            let mut cluster = TestCluster::with_flags(2, flags);
+            cluster.create(Kind::ReplicaSet, workload("web", 101, "web:1")).unwrap();
+            cluster.settle();
+            let spec =
+                json!({"selector": {"app": "web"}, "ports": [{"port": 80}], "ipFamilies": ["IPv6", "IPv4"]});
+            cluster.create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": spec})).unwrap();
+            cluster.settle();
+            let slices = cluster.cache.all::<EndpointSlice>();
+            let mut sizes: Vec<_> =
+                slices.map(|slice| (slice.address_type(), slice.endpoints().len())).collect();
+            sizes.sort_unstable();
+            assert_eq!(sizes, [("IPv4", 101 - full), ("IPv4", full), ("IPv6", 0)]);
+        }
     }
 }

@@ -10,7 +10,7 @@ use reconciler::prelude::*;
 use serde_json::json;
 
 /// Of an Endpoints object, and of each subset that is mirrored.
-pub(super) const ADDRESSES_MAX: usize = 1000;
+const ADDRESSES_MAX: usize = 1000;
 
 pub(super) struct Subset {
     pub(super) ports: Vec<Value>,

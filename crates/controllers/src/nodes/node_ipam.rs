@@ -91,8 +91,7 @@ mod tests {
 
     #[test]
     fn every_node_gets_a_part_of_its_own() {
-        let mut cluster = TestCluster::new(0);
-        cluster.add(NodeIpamController::new("10.244.0.0/22,fd00::/48".parse().unwrap()));
+        let mut cluster = TestCluster::with_flags(0, "--cluster-cidr=10.244.0.0/22,fd00::/48");
         let taken = json!({"metadata": {"name": "b"}, "spec": {"podCIDR": "10.244.1.0/24", "podCIDRs": ["10.244.1.0/24"]}});
         cluster.create(Kind::Node, taken).unwrap();
         for name in ["a", "c", "d", "e"] {

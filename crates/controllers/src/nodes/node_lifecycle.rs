@@ -18,10 +18,8 @@ use serde_json::json;
 
 use self::zones::Zones;
 use super::pending_events::PendingEvents;
+use crate::tuning::Tuning;
 
-/// Source: upstream's defaults of `--node-monitor-grace-period` and `--node-startup-grace-period`.
-const GRACE_MS: u64 = 50_000;
-const STARTUP_GRACE_MS: u64 = 60_000;
 const LEASES: &str = "kube-node-lease";
 /// The label of nodes whose state says nothing about that of their zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
@@ -46,6 +44,7 @@ const CONDITION_TAINTS: &[(&str, &str, &str)] = &[
 /// Keys with a namespace are pods that may be on a lost node, the others are nodes.
 #[derive(Default)]
 pub(crate) struct NodeLifecycleController {
+    tuning: Tuning,
     /// When each node last had a new heartbeat time or renewed its Lease.
     heartbeats_ms: BTreeMap<String, u64>,
     /// Without excluded nodes.
@@ -106,13 +105,21 @@ impl Controller for NodeLifecycleController {
         }
         // If no node is ready, the cause is probably here, and no pod is evicted.
         let may_evict = is_lost(node) && (!self.ready.is_empty() || !self.zones.counts_a_node());
-        let taints = taints(&mut plan, &self.zones, context.now, node, may_evict);
+        let eviction_in_s = may_evict.then(|| match eviction_taint(node) {
+            Some(_) => Some(0),
+            None => self.zones.eviction_in_s(&self.tuning, node, context.now),
+        });
+        let taints = taints(&mut plan, context.now, node, eviction_in_s.flatten());
         plan.actions.extend(updated(node, taints).map(|node| Action::update(Kind::Node, node)));
         plan
     }
 }
 
 impl NodeLifecycleController {
+    pub(crate) fn new(tuning: Tuning) -> NodeLifecycleController {
+        NodeLifecycleController { tuning, ..NodeLifecycleController::default() }
+    }
+
     fn observe_node(
         &mut self,
         cache: &Cache,
@@ -171,8 +178,11 @@ impl NodeLifecycleController {
             return None;
         }
         let since_ms = self.recovered_ms.max(*self.heartbeats_ms.get(name)?);
-        let grace_ms = if ready.is_some() { GRACE_MS } else { STARTUP_GRACE_MS };
-        Some((since_ms + grace_ms).saturating_sub(context.now.ms))
+        let grace = match ready {
+            Some(_) => self.tuning.node_monitor_grace_period,
+            None => self.tuning.node_startup_grace_period,
+        };
+        Some((since_ms + u64::try_from(grace.as_millis()).ok()?).saturating_sub(context.now.ms))
     }
 }
 
@@ -238,7 +248,7 @@ fn is_counted(node: Node<'_>) -> bool {
 }
 
 /// The node's taints, adjusted to its conditions. Sets a timer if its eviction has to wait.
-fn taints(plan: &mut Plan, zones: &Zones, now: Now, node: Node<'_>, may_evict: bool) -> Vec<Value> {
+fn taints(plan: &mut Plan, now: Now, node: Node<'_>, eviction_in_s: Option<i64>) -> Vec<Value> {
     let mut wanted: Vec<(&str, &str)> = CONDITION_TAINTS
         .iter()
         .filter(|(kind, status, _)| {
@@ -247,12 +257,10 @@ fn taints(plan: &mut Plan, zones: &Zones, now: Now, node: Node<'_>, may_evict: b
         .map(|(_, _, taint)| (*taint, "NoSchedule"))
         .collect();
     let lost = wanted.iter().find(|(taint, _)| [NOT_READY, UNREACHABLE].contains(taint)).copied();
-    if let Some((taint, _)) = lost.filter(|_| may_evict) {
-        match eviction_taint(node).map_or_else(|| zones.eviction_in_s(node, now), |_| Some(0)) {
-            Some(0) => wanted.push((taint, "NoExecute")),
-            Some(seconds) => plan.wake_in_s(seconds),
-            None => {}
-        }
+    match lost.zip(eviction_in_s) {
+        Some(((taint, _), 0)) => wanted.push((taint, "NoExecute")),
+        Some((_, seconds)) => plan.wake_in_s(seconds),
+        None => {}
     }
     if node.spec().unschedulable() {
         wanted.push((UNSCHEDULABLE, "NoSchedule"));
@@ -342,8 +350,8 @@ mod tests {
     }
 
     /// The nodes whose pods are evicted after some seconds: `0: node-1; 10: node-2`.
-    fn evictions(nodes: u16, lost: u16) -> String {
-        let mut cluster = TestCluster::new(nodes);
+    fn evictions(nodes: u16, lost: u16, flags: &str) -> String {
+        let mut cluster = TestCluster::with_flags(nodes, flags);
         for number in 1..=lost {
             let unknown =
                 json!([{"type": "Ready", "status": "Unknown", "lastTransitionTime": cluster.time()}]);
@@ -369,8 +377,33 @@ mod tests {
 
     #[test]
     fn lost_nodes_are_emptied_one_after_the_other_unless_most_are_lost() {
-        for (nodes, lost, expected) in [(8, 3, "0: 1; 10: 2; 20: 3"), (5, 3, ""), (2, 2, "")] {
-            assert_eq!(evictions(nodes, lost), expected, "{lost} of {nodes}");
+        for (nodes, lost, flags, expected) in [
+            (8, 3, "", "0: 1; 10: 2; 20: 3"),
+            (5, 3, "", ""),
+            (2, 2, "", ""),
+            (8, 3, "--node-eviction-rate=0.2", "0: 1; 5: 2; 10: 3"),
+            (8, 3, "--node-eviction-rate=1000", "0: 3"),
+            (8, 3, "--node-eviction-rate=0", ""),
+            (5, 3, "--unhealthy-zone-threshold=0.61", "0: 1; 10: 2; 20: 3"),
+            (5, 3, "--large-cluster-size-threshold=4 --secondary-node-eviction-rate=0.05", "0: 1; 20: 2"),
+        ] {
+            assert_eq!(evictions(nodes, lost, flags), expected, "{lost} of {nodes} {flags}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_never_reported_has_a_grace_period_of_its_own() {
+        let flags = "--node-monitor-grace-period=10s --node-startup-grace-period=20s";
+        let mut cluster = TestCluster::with_flags(0, flags);
+        let nodes = [("old", json!([{"type": "Ready", "status": "True"}])), ("new", json!([]))];
+        for (name, conditions) in &nodes {
+            let node = json!({"metadata": {"name": name}, "status": {"conditions": conditions}});
+            cluster.create(Kind::Node, node).unwrap();
+            cluster.create(Kind::Lease, json!({"metadata": {"name": name, "namespace": LEASES}})).unwrap();
+        }
+        for expected in [[false, false], [true, false], [true, true]] {
+            cluster.wait_s(8);
+            assert_eq!(nodes.each_ref().map(|(name, _)| is_lost(cluster.get(name))), expected);
         }
     }
 

@@ -11,11 +11,10 @@ use reconciler::Part;
 use reconciler::prelude::*;
 
 use super::eviction::{Cause, disrupted};
+use crate::tuning::Tuning;
 
 /// Grace period for a node that returns, or is registered after its first pod. Source: upstream `quarantineTime`.
 const QUARANTINE_MS: u64 = 40_000;
-/// Source: upstream's default of `--terminated-pod-gc-threshold`.
-const FINISHED_MAX: usize = 12_500;
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const ORPHANED: Cause = Cause {
     reason: "DeletionByPodGC",
@@ -26,8 +25,15 @@ const ORPHANED: Cause = Cause {
 /// Keys with a namespace are pods without a node, the others are nodes. The empty key stands for finished pods.
 #[derive(Default)]
 pub(crate) struct PodGcController {
+    tuning: Tuning,
     /// Since when this process has seen pods on each node that does not exist.
     missing_ms: BTreeMap<String, u64>,
+}
+
+impl PodGcController {
+    pub(crate) fn new(tuning: Tuning) -> PodGcController {
+        PodGcController { tuning, ..PodGcController::default() }
+    }
 }
 
 impl Controller for PodGcController {
@@ -67,14 +73,14 @@ impl Controller for PodGcController {
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan(self.missing_ms.get(&*key.name).copied(), context, key)
+        match &*key.name {
+            "" => finished(self.tuning.terminated_pod_gc_threshold, context),
+            name => plan(self.missing_ms.get(name).copied(), context, key),
+        }
     }
 }
 
 fn plan(missing_ms: Option<u64>, context: &Context<'_>, key: &Key) -> Plan {
-    if key.name.is_empty() {
-        return finished(context);
-    }
     let cache = context.cache;
     let pods: Vec<Pod<'_>> = if key.namespace.is_empty() {
         let Some(node) = cache.get::<Node>("", &key.name) else { return orphans(missing_ms, context, key) };
@@ -105,8 +111,9 @@ fn fail_and_remove(pods: &[Pod<'_>], marked: impl Fn(Pod<'_>) -> Value) -> Vec<A
 }
 
 /// Finished pods beyond the limit: first those that a kubelet has evicted, then the oldest.
-fn finished(context: &Context<'_>) -> Plan {
-    if context.cache.finished_pods_count() <= FINISHED_MAX {
+fn finished(limit: i32, context: &Context<'_>) -> Plan {
+    let limit = usize::try_from(limit).unwrap_or(0);
+    if limit == 0 || context.cache.finished_pods_count() <= limit {
         return Plan::default();
     }
     let mut finished: Vec<Pod<'_>> = context.cache.finished_pods().collect();
@@ -114,7 +121,7 @@ fn finished(context: &Context<'_>) -> Plan {
         let is_evicted = pod.status().phase() == "Failed" && pod.status().reason() == "Evicted";
         (!is_evicted, pod.meta().creation_timestamp(), pod.meta().name())
     });
-    finished.truncate(finished.len() - FINISHED_MAX);
+    finished.truncate(finished.len() - limit);
     fail_and_remove(&finished, |pod| pod.to_json()).into()
 }
 
@@ -159,5 +166,21 @@ mod tests {
         assert_eq!(cluster.pods(), "1 Pending i");
         cluster.wait_s(10);
         assert_eq!(cluster.pods(), "");
+    }
+
+    #[test]
+    fn the_oldest_finished_pods_beyond_the_threshold_are_deleted() {
+        for (threshold, expected) in [(2, "bc"), (3, "abc"), (0, "abc"), (-1, "abc")] {
+            let mut cluster =
+                TestCluster::with_flags(0, &format!("--terminated-pod-gc-threshold={threshold}"));
+            for name in ["a", "b", "c"] {
+                let spec = json!({"containers": [{"name": "c", "image": "i"}]});
+                cluster.create(Kind::Pod, json!({"metadata": {"name": name}, "spec": spec})).unwrap();
+                cluster.change_status(Kind::Pod, name, |pod| pod["status"]["phase"] = json!("Succeeded"));
+                cluster.wait_s(1);
+            }
+            let left: String = cluster.cache.all::<Pod>().map(|pod| pod.meta().name()).collect();
+            assert_eq!(left, expected, "{threshold}");
+        }
     }
 }

@@ -19,6 +19,7 @@ use ring::digest;
 use serde_json::json;
 
 use super::ephemeral::is_claim_of;
+use crate::tuning::Tuning;
 
 /// Annotation of nodes whose kubelet leaves attaching to this controller.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
@@ -33,6 +34,7 @@ const RECHECK_MS: u64 = 500;
 /// Keys are nodes.
 #[derive(Default)]
 pub(crate) struct AttachDetachController {
+    tuning: Tuning,
     /// By node; none is empty.
     memories: Mutex<BTreeMap<String, Memory>>,
     /// The last versions of deleted nodes that have attachments.
@@ -53,6 +55,12 @@ struct Memory {
 struct Need<'a> {
     volume: PersistentVolume<'a>,
     pods: Vec<Pod<'a>>,
+}
+
+impl AttachDetachController {
+    pub(crate) fn new(tuning: Tuning) -> AttachDetachController {
+        AttachDetachController { tuning, ..AttachDetachController::default() }
+    }
 }
 
 impl Controller for AttachDetachController {
@@ -124,8 +132,15 @@ impl Controller for AttachDetachController {
         if node.is_some_and(|node| node.meta().annotation(MANAGED).is_none()) {
             return Plan::default();
         }
-        let mut round =
-            Round { context, name, node, before, memory: Memory::default(), plan: Plan::default() };
+        let mut round = Round {
+            tuning: &self.tuning,
+            context,
+            name,
+            node,
+            before,
+            memory: Memory::default(),
+            plan: Plan::default(),
+        };
         let last = node.or_else(|| self.deleted_nodes.get(name).map(Node::of));
         let mut needed = needed(cache, name);
         round.review(last.unwrap_or(Node::of(&Value::Null)), &mut needed);
@@ -141,6 +156,7 @@ impl Controller for AttachDetachController {
 
 /// One plan for a node.
 struct Round<'a> {
+    tuning: &'a Tuning,
     context: &'a Context<'a>,
     name: &'a str,
     node: Option<Node<'a>>,
@@ -197,6 +213,7 @@ impl Round<'_> {
         match self.node {
             Some(node) if is_out_of_service(node) => false,
             Some(node) if node.is_true("Ready") => true,
+            _ if self.tuning.disable_force_detach_on_timeout.0 => true,
             _ if now_ms >= since_ms + UNMOUNT_MS_MAX => false,
             _ => {
                 self.plan.wake_in_ms(since_ms + UNMOUNT_MS_MAX - now_ms);
@@ -362,8 +379,8 @@ mod tests {
         json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": [{"name": "c"}], "volumes": [volume]}})
     }
 
-    fn cluster() -> TestCluster {
-        let mut cluster = TestCluster::new(2);
+    fn cluster(flags: &str) -> TestCluster {
+        let mut cluster = TestCluster::with_flags(2, flags);
         for node in ["node-1", "node-2"] {
             cluster
                 .change(Kind::Node, node, |node| node["metadata"]["annotations"] = json!({MANAGED: "true"}));
@@ -382,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_volume_moves_only_after_its_first_node_let_go() {
-        let mut cluster = cluster();
+        let mut cluster = cluster("");
         assert_eq!(cluster.cache.all::<VolumeAttachment>().next().unwrap().meta().name(), NAME);
         cluster.change_status(Kind::VolumeAttachment, NAME, |attachment| {
             attachment["status"] = json!({"attached": true})
@@ -406,7 +423,7 @@ mod tests {
 
     #[test]
     fn two_nodes_that_are_planned_at_once_do_not_both_get_a_volume() {
-        let mut cluster = cluster();
+        let mut cluster = cluster("");
         cluster.create(Kind::Pod, pod("second", "node-2")).unwrap();
         cluster.delete(Kind::VolumeAttachment, NAME);
         let context = Context { cache: &cluster.cache, now: Now::default(), failure: None };
@@ -416,9 +433,9 @@ mod tests {
         assert_eq!(writes, [1, 0]);
     }
 
-    #[test]
-    fn a_node_keeps_what_it_has_in_use_until_it_is_lost_for_long() {
-        let mut cluster = cluster();
+    /// The first node is lost while it has the volume in use.
+    fn with_lost_node(flags: &str) -> TestCluster {
+        let mut cluster = cluster(flags);
         let used = json!(["kubernetes.io/csi/x.example^h1"]);
         cluster.change_status(Kind::Node, "node-1", |node| node["status"]["volumesInUse"] = used);
         cluster.delete(Kind::Pod, "first");
@@ -430,8 +447,16 @@ mod tests {
         let since = json!([{"type": "Ready", "status": "Unknown", "lastTransitionTime": cluster.time()}]);
         cluster.change_status(Kind::Node, "node-1", |node| node["status"]["conditions"] = since);
         cluster.settle();
-        assert_eq!(attachments(&cluster), ["node-1"]);
-        cluster.wait_s(400);
-        assert!(attachments(&cluster).is_empty());
+        cluster
+    }
+
+    #[test]
+    fn a_node_keeps_what_it_has_in_use_until_it_is_lost_for_long() {
+        for (flags, expected) in [("", 0), ("--disable-force-detach-on-timeout", 1)] {
+            let mut cluster = with_lost_node(flags);
+            assert_eq!(attachments(&cluster), ["node-1"]);
+            cluster.wait_s(400);
+            assert_eq!(attachments(&cluster).len(), expected, "{flags}");
+        }
     }
 }

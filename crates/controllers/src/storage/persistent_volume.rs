@@ -22,6 +22,7 @@ use reconciler::prelude::*;
 use serde_json::json;
 
 use super::migration;
+use crate::tuning::{Tuned, Tuning};
 
 pub(super) use provision::is_simulated;
 
@@ -31,15 +32,18 @@ const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 pub(super) const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 /// Keys with a namespace are claims, the others are volumes.
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "persistentvolume-binder-controller",
-    watches: &[Kind::PersistentVolumeClaim, Kind::PersistentVolume, Kind::StorageClass, Kind::Pod],
-    affected,
-    plan: |context, key| match &*key.namespace {
-        "" => reclaim::plan(context, key),
-        _ => plan_claim(context, key),
-    },
-};
+pub(crate) fn controller(tuning: Tuning) -> Tuned {
+    Tuned {
+        tuning,
+        name: "persistentvolume-binder-controller",
+        watches: &[Kind::PersistentVolumeClaim, Kind::PersistentVolume, Kind::StorageClass, Kind::Pod],
+        affected,
+        plan: |tuning, context, key| match &*key.namespace {
+            "" => reclaim::plan(context, key),
+            _ => plan_claim(tuning, context, key),
+        },
+    }
+}
 
 fn affected(cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
     let open = || cache.all::<PersistentVolumeClaim>().filter(|claim| claim.spec().volume_name().is_empty());
@@ -103,7 +107,7 @@ fn may_take(cache: &Cache, volume: PersistentVolume<'_>, claim: PersistentVolume
     cache.claims_naming(volume.meta().name()).all(|other| rank(other) <= rank(claim))
 }
 
-fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
+fn plan_claim(tuning: &Tuning, context: &Context<'_>, key: &Key) -> Plan {
     let cache = context.cache;
     let Some(claim) = cache.get::<PersistentVolumeClaim>(&key.namespace, &key.name) else {
         return Plan::default();
@@ -120,7 +124,7 @@ fn plan_claim(context: &Context<'_>, key: &Key) -> Plan {
     // With `WaitForFirstConsumer` the scheduler selects among the free volumes.
     match matching::best(cache, claim, !provision::class_of(cache, claim).is_some_and(provision::waits)) {
         Some(volume) => bind(context, claim, volume),
-        None => provision::plan(context, claim),
+        None => provision::plan(tuning, context, claim),
     }
 }
 

@@ -1,6 +1,6 @@
 //! HorizontalPodAutoscalers: adjust the number of replicas to metrics.
 //!
-//! Invariants: each autoscaler is evaluated every 15 s. The size is changed through the target's scale subresource.
+//! Invariants: each autoscaler is evaluated periodically. The size is changed through the target's scale subresource.
 //! Source of rules, reasons and texts: upstream's `pkg/controller/podautoscaler`. Not here: the size for each metric
 //! (`metric_spec`), how fast the size changes (`behavior`).
 
@@ -30,16 +30,22 @@ use metrics_client::MetricsClient;
 use reference::{UnknownKind, resource_of};
 use replica_calculator::Workload;
 
-/// Source: upstream's default of `--horizontal-pod-autoscaler-sync-period`.
-const PERIOD: Duration = Duration::from_secs(15);
+use crate::tuning::AutoscalerTuning;
+
 /// Retry interval until the kinds that the server supports are known.
 const SERVED_MS: u64 = 1000;
 
 const CONFLICTS_MAX: usize = 5;
 
-#[derive(Default)]
 pub(crate) struct HorizontalController {
+    tuning: AutoscalerTuning,
     histories: ScalingHistories,
+}
+
+impl HorizontalController {
+    pub(crate) fn new(tuning: AutoscalerTuning) -> HorizontalController {
+        HorizontalController { tuning, histories: ScalingHistories::default() }
+    }
 }
 
 impl Controller for HorizontalController {
@@ -69,11 +75,11 @@ impl Controller for HorizontalController {
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        plan(&self.histories, context, key)
+        plan(self.tuning, &self.histories, context, key)
     }
 }
 
-fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan {
+fn plan(tuning: AutoscalerTuning, histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan {
     let cache = context.cache;
     let Some(scaler) = cache.get::<HorizontalPodAutoscaler>(&key.namespace, &key.name) else {
         histories.forget(key);
@@ -85,6 +91,7 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
     let selector = histories.edit(key, |history| history.selector.clone());
     let pods = selector.iter().flat_map(|selector| cache.summaries_matching(&key.namespace, selector));
     let evaluation = Evaluation {
+        tuning,
         target: resource_of(&cache.served, scaler.spec().scale_target_ref()).cloned(),
         conditions: scaler.copy_conditions(),
         scaler: cache.share(scaler),
@@ -104,6 +111,7 @@ fn plan(histories: &ScalingHistories, context: &Context<'_>, key: &Key) -> Plan 
 
 /// One evaluation of an autoscaler.
 struct Evaluation {
+    tuning: AutoscalerTuning,
     scaler: Arc<Value>,
     key: Key,
     target: Result<ApiResource, UnknownKind>,
@@ -172,7 +180,7 @@ impl Evaluation {
         scaled?;
         HorizontalPodAutoscalerStatusMut::of(&mut status).conditions().set_json(self.conditions.into());
         if known.has_status(&status) {
-            return Ok(PERIOD);
+            return Ok(self.tuning.sync_period);
         }
 
         let written =
@@ -181,7 +189,7 @@ impl Evaluation {
             let (kind, reason) = (EventType::Warning, "FailedUpdateStatus".into());
             Event { regarding: self.scaler, kind, reason, text: error.to_string() }.record(recorder);
         }
-        written.map(|_| PERIOD)
+        written.map(|_| self.tuning.sync_period)
     }
 
     async fn get_scale(
@@ -243,7 +251,7 @@ impl Evaluation {
                 Ok(recommendation) => {
                     let now_ms = self.now.ms;
                     let step = self.histories.edit(&self.key, |history| {
-                        history.step(scaler, current, recommendation.replicas, now_ms)
+                        history.step(&self.tuning, scaler, current, recommendation.replicas, now_ms)
                     });
                     self.set("AbleToScale", "True", step.able.0, step.able.1);
                     self.set("ScalingLimited", step.limited.0, step.limited.1, step.limited.2);
@@ -346,7 +354,8 @@ impl Evaluation {
         self.check_selector(scale)?;
         let pods = self.pods.clone();
         let workload = Workload {
-            tolerated: replica_calculator::tolerated(scaler),
+            tuning: self.tuning,
+            tolerated: replica_calculator::tolerated(scaler, self.tuning.tolerance),
             pods: pods.iter().map(|pod| Pod::of(pod)).collect(),
             spec_replicas: scale.spec().replicas(),
             status_replicas: scale.status().replicas(),

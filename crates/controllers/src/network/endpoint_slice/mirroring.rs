@@ -15,7 +15,8 @@ use serde_json::json;
 use super::packing::{self, Groups, ports_key};
 use super::writes::{self, Writes, in_place_of, known_slices, new_slice, services_named};
 use crate::network::endpoints::{TRIGGERED, parse_address};
-use crate::network::subsets::{self, ADDRESSES_MAX};
+use crate::network::subsets;
+use crate::tuning::{Tuned, Tuning};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -23,17 +24,20 @@ const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
 const OWN_ANNOTATIONS: [&str; 2] = [TRIGGERED, "kubectl.kubernetes.io/last-applied-configuration"];
 
-pub(crate) const CONTROLLER: Stateless = Stateless {
-    name: "endpointslice-mirroring-controller",
-    watches: &[Kind::Service, Kind::Endpoints, Kind::EndpointSlice],
-    affected: |_, change, keys| match change.kind {
-        Kind::EndpointSlice => services_named(change, keys),
-        _ => keys.push(change.key()),
-    },
-    plan,
-};
+pub(crate) fn controller(tuning: Tuning) -> Tuned {
+    Tuned {
+        tuning,
+        name: "endpointslice-mirroring-controller",
+        watches: &[Kind::Service, Kind::Endpoints, Kind::EndpointSlice],
+        affected: |_, change, keys| match change.kind {
+            Kind::EndpointSlice => services_named(change, keys),
+            _ => keys.push(change.key()),
+        },
+        plan,
+    }
+}
 
-fn plan(context: &Context<'_>, key: &Key) -> Plan {
+fn plan(tuning: &Tuning, context: &Context<'_>, key: &Key) -> Plan {
     let (cache, mut plan) = (context.cache, Plan::default());
     let service = cache.get::<Service>(&key.namespace, &key.name);
     let is_mirrored = |endpoints: &Endpoints<'_>| {
@@ -59,7 +63,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
             .obsolete
             .extend(known.insert((slice.address_type(), ports_key(slice.ports().as_slice())), slice));
     }
-    for (family, groups) in groups(endpoints, &mut plan) {
+    for (family, groups) in groups(endpoints, tuning.mirroring_max_endpoints_per_subset, &mut plan) {
         for (ports, group) in groups {
             let old = known.remove(&(family, ports));
             if old.is_some_and(|old| is_current(old) && group.is_in(old)) {
@@ -83,7 +87,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
 }
 
 /// By IP family. Adds warnings about the addresses that are left out.
-fn groups(endpoints: Endpoints<'_>, plan: &mut Plan) -> BTreeMap<&'static str, Groups> {
+fn groups(endpoints: Endpoints<'_>, addresses_max: usize, plan: &mut Plan) -> BTreeMap<&'static str, Groups> {
     let mut by_family: BTreeMap<&str, Groups> = BTreeMap::new();
     let (mut invalid, mut surplus) = (0, 0);
     for subset in subsets::repack(endpoints.subsets().as_slice()) {
@@ -96,8 +100,8 @@ fn groups(endpoints: Endpoints<'_>, plan: &mut Plan) -> BTreeMap<&'static str, G
             .filter_map(|(address, is_ready)| endpoint(EndpointAddress::of(address), is_ready))
             .collect();
         invalid += subset.ready.len() + subset.unready.len() - valid.len();
-        surplus += valid.len().saturating_sub(ADDRESSES_MAX);
-        for (family, endpoint) in valid.into_iter().take(ADDRESSES_MAX) {
+        surplus += valid.len().saturating_sub(addresses_max);
+        for (family, endpoint) in valid.into_iter().take(addresses_max) {
             packing::group(by_family.entry(family).or_default(), subset.ports.clone()).insert(endpoint);
         }
     }
@@ -107,7 +111,7 @@ fn groups(endpoints: Endpoints<'_>, plan: &mut Plan) -> BTreeMap<&'static str, G
     }
     if surplus > 0 {
         let text = format!(
-            "A max of {ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset. {} addresses were skipped",
+            "A max of {addresses_max} addresses can be mirrored to EndpointSlices per Endpoints subset. {} addresses were skipped",
             surplus + invalid
         );
         plan.push(Action::warning(endpoints, "TooManyAddressesToMirror", text));
@@ -137,20 +141,25 @@ mod tests {
 
     #[test]
     fn a_thousand_addresses_of_a_subset_are_mirrored_to_one_slice() {
-        let mut cluster = TestCluster::new(0);
-        let ports = json!([{"port": 80}]);
-        cluster
-            .create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": {"ports": ports}}))
-            .unwrap();
-        let addresses: Value = (0..1002)
-            .map(|number| json!({"ip": format!("10.1.{}.{}", number / 250, number % 250)}))
-            .collect();
-        let subsets = json!([{"addresses": addresses, "ports": ports}]);
-        cluster.create(Kind::Endpoints, json!({"metadata": {"name": "web"}, "subsets": subsets})).unwrap();
-        cluster.settle();
-        let sizes: Vec<usize> =
-            cluster.cache.all::<EndpointSlice>().map(|slice| slice.endpoints().len()).collect();
-        assert_eq!(sizes, [1000]);
-        assert!(cluster.events.iter().any(|event| event.ends_with("subset. 2 addresses were skipped")));
+        for (flags, mirrored) in [("", 1000), ("--mirroring-max-endpoints-per-subset=10", 10)] {
+            let mut cluster = TestCluster::with_flags(0, flags);
+            let ports = json!([{"port": 80}]);
+            cluster
+                .create(Kind::Service, json!({"metadata": {"name": "web"}, "spec": {"ports": ports}}))
+                .unwrap();
+            let addresses: Value = (0..1002)
+                .map(|number| json!({"ip": format!("10.1.{}.{}", number / 250, number % 250)}))
+                .collect();
+            let subsets = json!([{"addresses": addresses, "ports": ports}]);
+            cluster
+                .create(Kind::Endpoints, json!({"metadata": {"name": "web"}, "subsets": subsets}))
+                .unwrap();
+            cluster.settle();
+            let sizes: Vec<usize> =
+                cluster.cache.all::<EndpointSlice>().map(|slice| slice.endpoints().len()).collect();
+            assert_eq!(sizes, [mirrored]);
+            let skipped = format!("subset. {} addresses were skipped", 1002 - mirrored);
+            assert!(cluster.events.iter().any(|event| event.ends_with(&skipped)));
+        }
     }
 }

@@ -9,9 +9,6 @@ use apimachinery::Value;
 use apimachinery::views::discoveryv1::{Endpoint, EndpointMut, EndpointPort, EndpointPortMut, EndpointSlice};
 use reconciler::prelude::*;
 
-/// Source: upstream's default of `--max-endpoints-per-slice`.
-const ENDPOINTS_MAX: usize = 100;
-
 /// By [`ports_key`].
 pub(super) type Groups = BTreeMap<String, Group>;
 
@@ -87,16 +84,16 @@ impl Group {
     }
 
     /// Puts the other endpoints into slices that change anyway, then into one that has room for all, or into new ones.
-    fn distribute(self, drafts: &mut Vec<Draft<'_>>) {
+    fn distribute(self, drafts: &mut Vec<Draft<'_>>, size_max: usize) {
         let mut left = self.endpoints.into_values();
         drafts.sort_by_key(|draft| Reverse(draft.endpoints.len()));
         for draft in drafts.iter_mut().filter(|draft| draft.is_changed) {
-            let room = ENDPOINTS_MAX.saturating_sub(draft.endpoints.len());
+            let room = size_max.saturating_sub(draft.endpoints.len());
             draft.endpoints.extend(left.by_ref().take(room));
         }
         while left.len() > 0 {
-            let endpoints: Vec<Value> = left.by_ref().take(ENDPOINTS_MAX).collect();
-            match drafts.iter_mut().find(|draft| draft.endpoints.len() + endpoints.len() <= ENDPOINTS_MAX) {
+            let endpoints: Vec<Value> = left.by_ref().take(size_max).collect();
+            match drafts.iter_mut().find(|draft| draft.endpoints.len() + endpoints.len() <= size_max) {
                 Some(draft) => {
                     draft.endpoints.extend(endpoints);
                     draft.is_changed = true;
@@ -124,6 +121,7 @@ pub(super) fn pack<'a>(
     known: Vec<EndpointSlice<'a>>,
     mut groups: Groups,
     labels: &Value,
+    size_max: usize,
 ) -> (Vec<Draft<'a>>, Vec<EndpointSlice<'a>>) {
     let mut by_ports: BTreeMap<String, Vec<Draft<'a>>> = BTreeMap::new();
     let mut obsolete = Vec::new();
@@ -135,7 +133,7 @@ pub(super) fn pack<'a>(
         }
     }
     for (key, group) in groups {
-        group.distribute(by_ports.entry(key).or_default());
+        group.distribute(by_ports.entry(key).or_default(), size_max);
     }
     let mut drafts: Vec<Draft<'a>> = by_ports.into_values().flatten().collect();
     if drafts.is_empty() {

@@ -1,20 +1,17 @@
 //! The state of the nodes of each zone, which decides when the pods of a lost node are evicted.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use apimachinery::views::corev1::Node;
 use reconciler::Versions;
 use reconciler::prelude::*;
 
 use super::{eviction_taint, is_counted, is_lost};
+use crate::tuning::{Tuning, whole_s};
 
-/// Pauses between nodes whose pods are evicted, normally and if most nodes of a large zone are lost. Source: upstream's
-/// defaults of `--node-eviction-rate`, `--secondary-node-eviction-rate`, `--unhealthy-zone-threshold`,
-/// `--large-cluster-size-threshold`.
-const EVICTION_PAUSE_S: i64 = 10;
-const SLOW_EVICTION_PAUSE_S: i64 = 100;
-const DISRUPTED_PERCENT: usize = 55;
-const LARGE: usize = 50;
+/// Keeps the sum of the pauses of a zone far from an overflow.
+const PAUSE_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Region and zone, each with the deprecated label that comes first.
 const ZONE_LABELS: [(&str, &str); 2] = [
     ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"),
@@ -64,25 +61,30 @@ impl Zones {
 
     /// Seconds until the pods of a lost node may be evicted. The nodes of a zone are evicted one after the other.
     /// `None` if so many are lost that the cause is probably elsewhere.
-    pub(super) fn eviction_in_s(&self, node: Node<'_>, now: Now) -> Option<i64> {
+    pub(super) fn eviction_in_s(&self, tuning: &Tuning, node: Node<'_>, now: Now) -> Option<i64> {
         let own = (lost_since(node), node.meta().name());
-        let (mut size, mut unready, mut before, mut last_s) = (0, 0, 0, None);
+        let (mut size, mut unready, mut before, mut last_s) = (0, 0, 0_u32, None);
         for (name, state) in self.0.get(&zone(node))? {
-            size += usize::from(state.is_counted);
-            unready += usize::from(state.is_counted && !state.is_ready);
+            size += u32::from(state.is_counted);
+            unready += u32::from(state.is_counted && !state.is_ready);
             match &state.eviction {
                 Eviction::None => {}
-                Eviction::Waits(since) => before += i64::from((since.as_str(), name.as_str()) < own),
+                Eviction::Waits(since) => before += u32::from((since.as_str(), name.as_str()) < own),
                 Eviction::Began(at_s) => last_s = last_s.max(*at_s),
             }
         }
-        let is_disrupted = unready > 2 && unready < size && unready * 100 >= size * DISRUPTED_PERCENT;
-        let pause_s = match is_disrupted {
-            false => EVICTION_PAUSE_S,
-            true if size > LARGE => SLOW_EVICTION_PAUSE_S,
+        let is_unhealthy = unready > 2
+            && unready < size
+            && f64::from(unready) / f64::from(size) >= tuning.unhealthy_zone_threshold;
+        let rate = match is_unhealthy {
+            false => tuning.node_eviction_rate,
+            true if size > tuning.large_cluster_size_threshold => tuning.secondary_node_eviction_rate,
             true => return None,
         };
-        Some(last_s.map_or(0, |last_s| (last_s + pause_s - now.wall_s).max(0)) + before * pause_s)
+        let pause = Duration::try_from_secs_f64(1.0 / rate).ok()?.min(PAUSE_MAX);
+        let since_last = last_s.map(|last_s| u64::try_from(now.wall_s - last_s).unwrap_or(0));
+        let first = since_last.map(|since_s| pause.saturating_sub(Duration::from_secs(since_s)));
+        Some(whole_s(first.unwrap_or_default() + pause * before))
     }
 }
 

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::{matching, reference, unbound};
 use crate::storage::migration::{self, BUILT_IN};
+use crate::tuning::Tuning;
 
 pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub(super) const HOST_PATH: &str = "kubernetes.io/host-path";
@@ -40,7 +41,7 @@ pub(super) fn waits(class: StorageClass<'_>) -> bool {
     class.volume_binding_mode() == Some("WaitForFirstConsumer")
 }
 
-pub(super) fn plan(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
+pub(super) fn plan(tuning: &Tuning, context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
     let cache = context.cache;
     let class_name = matching::class_name(claim);
     if class_name.is_none()
@@ -50,16 +51,20 @@ pub(super) fn plan(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> P
         PersistentVolumeClaimMut::of(&mut changed).spec().storage_class_name().set(class.meta().name());
         return Action::update(Kind::PersistentVolumeClaim, changed).into();
     }
-    let Some(class) = class_of(cache, claim) else {
-        let Some(name) = class_name.filter(|name| !name.is_empty()) else {
-            let why = "no persistent volumes available for this claim and no storage class is set";
-            return unbound(claim, "Pending", Some(Action::event(claim, "FailedBinding", why.to_owned())));
-        };
-        return failed(claim, format!("storageclass.storage.k8s.io {name:?} not found"));
+    let Some(name) = class_name.filter(|name| !name.is_empty()) else {
+        let why = "no persistent volumes available for this claim and no storage class is set";
+        return unbound(claim, "Pending", Some(Action::event(claim, "FailedBinding", why.to_owned())));
     };
-    if waits(class) && claim.meta().annotation(SELECTED_NODE).is_none() {
+    let class = class_of(cache, claim);
+    if class.is_some_and(waits) && claim.meta().annotation(SELECTED_NODE).is_none() {
         return unbound(claim, "Pending", Some(await_consumer(cache, claim)));
     }
+    if !tuning.enable_dynamic_provisioning.0 {
+        return Plan::default();
+    }
+    let Some(class) = class else {
+        return failed(claim, format!("storageclass.storage.k8s.io {name:?} not found"));
+    };
     match (class.provisioner(), migration::driver_of(class.provisioner())) {
         (simulator::PROVISIONER, _) => simulate(claim, class),
         (_, Some(driver)) => delegate(context, claim, driver),

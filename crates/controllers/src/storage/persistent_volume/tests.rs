@@ -5,7 +5,7 @@ use apimachinery::{Value, meta};
 use reconciler::prelude::*;
 use serde_json::json;
 
-use super::{BIND_COMPLETED, reclaim};
+use super::{BIND_COMPLETED, provision, reclaim};
 use crate::test_cluster::TestCluster;
 
 fn object(name: &str, mut spec: Value, more: &Value) -> Value {
@@ -163,4 +163,17 @@ fn a_released_host_path_volume_in_tmp_is_deleted() {
     cluster.change(Kind::PersistentVolume, "v", |volume| volume["spec"]["claimRef"]["uid"] = json!("gone"));
     cluster.settle();
     assert_eq!(cluster.cache.count(Kind::PersistentVolume), 0);
+}
+
+#[test]
+fn without_dynamic_provisioning_no_provisioner_is_asked() {
+    for (flags, expected) in [("", Some("x.example")), ("--enable-dynamic-provisioning=false", None)] {
+        let mut cluster = TestCluster::with_flags(0, flags);
+        let class = (Kind::StorageClass, json!({"metadata": {"name": "disks"}, "provisioner": "x.example"}));
+        for (kind, object) in [class, claim("a", "1Gi", json!({}))] {
+            cluster.create(kind, object).unwrap();
+        }
+        cluster.settle();
+        assert_eq!(provision::provisioner(cluster.get("a")), expected);
+    }
 }

@@ -10,10 +10,9 @@ use apimachinery::views::autoscalingv2::{HPAScalingPolicy, HPAScalingRules, Hori
 use reconciler::prelude::*;
 
 use super::replica_calculator::{ratio, times};
+use crate::tuning::{AutoscalerTuning, whole_s};
 
-/// Source: upstream's default of `--horizontal-pod-autoscaler-downscale-stabilization`.
-const DOWNSCALE_STABILIZATION_S: i64 = 300;
-/// The longest window and period that the API allows.
+/// The longest period that the API allows.
 const KEPT_MS: u64 = 3_600_000;
 
 /// Recent decisions of autoscalers, and the selectors of their pods.
@@ -96,20 +95,22 @@ impl ScalingHistory {
     /// The next size on the way to `wanted`.
     pub(super) fn step(
         &mut self,
+        tuning: &AutoscalerTuning,
         scaler: HorizontalPodAutoscaler<'_>,
         current: i64,
         wanted: i64,
         now_ms: u64,
     ) -> Step {
-        self.recommended.retain(|(at_ms, _)| at_ms + KEPT_MS >= now_ms);
         self.changed.retain(|(at_ms, _)| at_ms + KEPT_MS >= now_ms);
         let behavior = scaler.spec().behavior();
         let rules = |rules, window_s: i64| Rules {
             rules,
             window_s: HPAScalingRules::stabilization_window_seconds(rules).unwrap_or(window_s),
         };
-        let (up, down) =
-            (rules(behavior.scale_up(), 0), rules(behavior.scale_down(), DOWNSCALE_STABILIZATION_S));
+        let (up, down) = (
+            rules(behavior.scale_up(), 0),
+            rules(behavior.scale_down(), whole_s(tuning.downscale_stabilization)),
+        );
         // Without a behavior, the highest recent recommendation counts even above the current size.
         let from = if behavior.is_set() { current } else { i64::MAX };
         let stable = self.stable(&up, &down, from, wanted, now_ms);
@@ -240,6 +241,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::Tuning;
 
     /// Recommended sizes every 15 s, and the sizes that the autoscaler chose.
     fn walk(behavior: Value, start: i64, wanted: &[i64]) -> (Vec<i64>, &'static str) {
@@ -249,7 +251,13 @@ mod tests {
         for (index, wanted) in wanted.iter().enumerate() {
             let now_ms = 10_000_000 + u64::try_from(index).unwrap() * 15_000;
             history.begin(now_ms, size);
-            let step = history.step(HorizontalPodAutoscaler::of(&scaler), size, *wanted, now_ms);
+            let step = history.step(
+                &Tuning::default().autoscaler,
+                HorizontalPodAutoscaler::of(&scaler),
+                size,
+                *wanted,
+                now_ms,
+            );
             if step.size != size {
                 history.record_change(now_ms, step.size - size);
             }

@@ -13,16 +13,8 @@ use apimachinery::views::autoscalingv2::{HPAScalingRules, HorizontalPodAutoscale
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
+use crate::tuning::{AutoscalerTuning, whole_s};
 use crate::workloads::to_i64;
-
-/// Deviations from the target below this are ignored. Source: upstream's default of
-/// `--horizontal-pod-autoscaler-tolerance`.
-const TOLERANCE: f64 = 0.1;
-/// How long after its start a pod's CPU usage may be that of its startup, and how long it may take to become ready.
-/// Source: upstream's defaults of `--horizontal-pod-autoscaler-cpu-initialization-period` and
-/// `-initial-readiness-delay`.
-const STARTING_S: i64 = 300;
-const FIRST_READY_S: i64 = 30;
 
 /// The usage of a pod, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +30,7 @@ pub(super) type Samples = BTreeMap<String, Sample>;
 
 /// The workload that the autoscaler scales.
 pub(super) struct Workload<'a> {
+    pub(super) tuning: AutoscalerTuning,
     pub(super) pods: Vec<Pod<'a>>,
     /// `spec.replicas` and `status.replicas` of its scale.
     pub(super) spec_replicas: i64,
@@ -80,9 +73,9 @@ pub(super) enum CalculationError {
 }
 
 /// The ratios of usage to target that change nothing: `spec.behavior` may set a tolerance for each direction.
-pub(super) fn tolerated(scaler: HorizontalPodAutoscaler<'_>) -> RangeInclusive<f64> {
+pub(super) fn tolerated(scaler: HorizontalPodAutoscaler<'_>, default: f64) -> RangeInclusive<f64> {
     let tolerance = |rules: HPAScalingRules<'_>| {
-        rules.tolerance().amount().map_or(TOLERANCE, |set| set.as_approximate_float())
+        rules.tolerance().amount().map_or(default, |set| set.as_approximate_float())
     };
     let behavior = scaler.spec().behavior();
     1.0 - tolerance(behavior.scale_down())..=1.0 + tolerance(behavior.scale_up())
@@ -158,7 +151,7 @@ fn group(workload: &Workload<'_>, samples: &mut Samples, is_cpu: bool) -> Result
             samples.remove(name);
             groups.unready.insert(name.to_owned());
         } else if let Some(sample) = samples.get(name) {
-            if is_cpu && is_starting(pod, sample, workload.now_s) {
+            if is_cpu && is_starting(workload, pod, sample) {
                 samples.remove(name);
                 groups.unready.insert(name.to_owned());
             } else {
@@ -175,15 +168,15 @@ fn group(workload: &Workload<'_>, samples: &mut Samples, is_cpu: bool) -> Result
 }
 
 /// Whether the pod's CPU usage may be that of its startup.
-fn is_starting(pod: Pod<'_>, sample: &Sample, now_s: i64) -> bool {
+fn is_starting(workload: &Workload<'_>, pod: Pod<'_>, sample: &Sample) -> bool {
     let ready = pod.condition("Ready");
     let (Some(ready), Some(started_s)) = (ready, pod.status().start_time().unix_s()) else { return true };
     let (is_unready, since_s) =
         (ready.status() == "False", ready.last_transition_time().unix_s().unwrap_or(0));
-    if started_s + STARTING_S > now_s {
+    if started_s + whole_s(workload.tuning.cpu_initialization_period) > workload.now_s {
         return is_unready || sample.at_s < since_s + sample.window_s;
     }
-    is_unready && started_s + FIRST_READY_S > since_s
+    is_unready && started_s + whole_s(workload.tuning.initial_readiness_delay) > since_s
 }
 
 /// `compare` relates samples to their target. `busy` is the assumed usage of a pod without a sample if the others are
@@ -305,10 +298,10 @@ pub(super) fn by_share(workload: &Workload<'_>, used: i64, target: i64) -> Propo
 mod tests {
     use std::sync::Arc;
 
-    use apimachinery::Value;
     use serde_json::json;
 
     use super::*;
+    use crate::Tuning;
 
     /// `running running:150 pending`: pods by phase, with their usage.
     fn propose(pods: &str, target: i64) -> Result<i64, CalculationError> {
@@ -328,7 +321,8 @@ mod tests {
         }
         let pods: Vec<Pod<'_>> = found.iter().map(|pod| Pod::of(pod)).collect();
         let workload = Workload {
-            tolerated: tolerated(HorizontalPodAutoscaler::of(&Value::Null)),
+            tuning: Tuning::default().autoscaler,
+            tolerated: 0.9..=1.1,
             spec_replicas: to_i64(pods.len()),
             status_replicas: to_i64(pods.len()),
             pods,
@@ -373,7 +367,7 @@ mod tests {
     #[test]
     fn a_tolerance_includes_its_bound() {
         let scaler = json!({"spec": {"behavior": {"scaleDown": {"tolerance": "700m"}}}});
-        assert!(tolerated(HorizontalPodAutoscaler::of(&scaler)).contains(&ratio(3, 10)));
+        assert!(tolerated(HorizontalPodAutoscaler::of(&scaler), 0.1).contains(&ratio(3, 10)));
     }
 
     #[test]
@@ -381,7 +375,8 @@ mod tests {
         let ready = json!({"type": "Ready", "status": "True"});
         let pod = Arc::new(json!({"status": {"phase": "Running", "conditions": [ready]}}));
         let workload = |replicas: i64| Workload {
-            tolerated: tolerated(HorizontalPodAutoscaler::of(&Value::Null)),
+            tuning: Tuning::default().autoscaler,
+            tolerated: 0.9..=1.1,
             pods: vec![Pod::of(&pod); 2],
             spec_replicas: replicas,
             status_replicas: replicas,
@@ -397,7 +392,7 @@ mod tests {
     #[test]
     fn each_direction_has_its_own_tolerance() {
         let scaler = json!({"spec": {"behavior": {"scaleUp": {"tolerance": "500m"}}}});
-        let wide = tolerated(HorizontalPodAutoscaler::of(&scaler));
+        let wide = tolerated(HorizontalPodAutoscaler::of(&scaler), 0.1);
         assert_eq!([0.85, 0.95, 1.5, 1.55].map(|ratio| wide.contains(&ratio)), [false, true, true, false]);
     }
 }
