@@ -6,6 +6,7 @@ import contextlib
 import json
 import pathlib
 import re
+import subprocess
 import sys
 import tempfile
 from collections import Counter, defaultdict
@@ -16,6 +17,8 @@ from compare.servers import ADMIN, Request, Server, Setup, free_port, programs, 
 
 UNREACHABLE = pathlib.Path(__file__).parent.parent / "histories/unreachable.txt"
 FLAGS = ["--authorization-always-allow-paths=/healthz,/metrics", "--bind-address=127.0.0.1", "--leader-elect=false"]
+# The flags of some histories name these files.
+NEW_CA = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -days 3650 -keyout ca.key -out ca.crt"
 # By program: its own flags, and a metric that counts once it has started.
 PROGRAMS = {
     "kube-controller-manager": (
@@ -51,6 +54,7 @@ def serve(program: str, flags: list[str], counts: pathlib.Path) -> None:
             "current-context": "real",
         }
         (work / "kubeconfig").write_text(json.dumps(kubeconfig))
+        subprocess.run(NEW_CA.split(), check=True, cwd=work, capture_output=True)
         own_flags, metric = PROGRAMS[program]
         arguments = [*FLAGS, *own_flags, f"--secure-port={port}", *flags]
         print(server.port, port, work / f"{program}.log", flush=True)

@@ -1,7 +1,9 @@
 //! The families of histories, one file each.
 
+mod account;
 mod attachment;
 mod autoscaler;
+mod certificate;
 mod cron_job;
 mod daemon_set;
 mod deployment;
@@ -12,12 +14,16 @@ mod garbage;
 mod job;
 mod namespace;
 mod node;
+mod pod_range;
 mod quota;
 mod replica_set;
 mod resource_claim;
+mod role;
 mod scheduler;
+mod service_cidr;
 mod stateful_set;
 mod volume;
+mod zone;
 
 // Shared by families.
 mod workloads;
@@ -27,8 +33,11 @@ use anyhow::{Context as _, Result};
 use crate::family::Family;
 
 pub(crate) const ALL: &[&Family] = &[
+    &account::FAMILY,
     &attachment::FAMILY,
     &autoscaler::FAMILY,
+    &autoscaler::TUNED,
+    &certificate::FAMILY,
     &cron_job::FAMILY,
     &daemon_set::FAMILY,
     &deployment::FAMILY,
@@ -39,12 +48,16 @@ pub(crate) const ALL: &[&Family] = &[
     &job::FAMILY,
     &namespace::FAMILY,
     &node::FAMILY,
+    &pod_range::FAMILY,
     &quota::FAMILY,
     &replica_set::FAMILY,
     &resource_claim::FAMILY,
+    &role::FAMILY,
     &scheduler::FAMILY,
+    &service_cidr::FAMILY,
     &stateful_set::FAMILY,
     &volume::FAMILY,
+    &zone::FAMILY,
 ];
 
 pub(crate) fn find(name: &str) -> Result<&'static Family> {

@@ -28,7 +28,7 @@ pub(crate) struct Manager {
     pub(crate) program: Program,
     /// The value of `--controllers`, on both sides.
     pub(crate) controllers: &'static str,
-    /// Further flags of the real program.
+    /// Further flags, for both sides. Our scheduler takes none.
     pub(crate) flags: &'static [&'static str],
     /// What is observed, besides events. A cluster-wide object belongs to the history whose name its own begins with.
     pub(crate) kinds: &'static [&'static str],

@@ -10,8 +10,9 @@ use anyhow::{Context as _, Result, anyhow};
 use apimachinery::meta;
 use apimachinery::views::View;
 use apiserver::{ApiServer, User};
-use controllers::Identities;
+use controllers::{Identities, Signer};
 use kubeclient::{Client, ListOptions, Transport};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use replica::{BoxFuture, Environment, Listener, Network, Stream, Threads};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -26,6 +27,8 @@ use crate::run::{self, History, Side};
 use crate::scores::Scores;
 
 const STACK_SIZE_BYTES: usize = 64 << 20;
+/// Histories compare only whether an object has a certificate.
+const ROOT_CA: &str = "-----BEGIN CERTIFICATE-----";
 
 /// Runs histories of one manager. The wall clock starts at `start_s`.
 pub(crate) fn run(histories: Vec<History>, start_s: i64, chance_seed: u64) -> Result<Vec<Recording>> {
@@ -79,12 +82,17 @@ impl Ours {
         let of_account = move |account: &str| {
             client(&server, &format!("system:serviceaccount:kube-system:{account}"), "system:serviceaccounts")
         };
+        let options =
+            controllers::command::parse_options(self.manager.flags.iter().map(Into::into).collect())?;
         let config = controllers::Config {
             identity: "histories".to_owned(),
             alone: true,
             controllers: self.manager.controllers.parse().map_err(|why: String| anyhow!(why))?,
             identities: Identities::Local(Arc::new(of_account)),
-            ..controllers::Config::default()
+            root_ca_pem: Some(ROOT_CA.to_owned()),
+            signer: Some(Arc::new(signer()?.with_validity_max(options.signing_duration))),
+            pod_ranges: options.pod_ranges,
+            tuning: options.tuning,
         };
         Ok(tokio::spawn(controllers::run(self.client.clone(), config, stop)))
     }
@@ -121,13 +129,32 @@ impl Side for Ours {
     }
 }
 
+fn signer() -> Result<Signer> {
+    let (key, mut parameters) = (KeyPair::generate()?, CertificateParams::default());
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    Signer::new(&parameters.self_signed(&key)?.pem(), &key.serialize_pem()).map_err(anyhow::Error::msg)
+}
+
 pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, ApiServer)> {
     let store = store::start(store_config(), stop.clone()).await?;
     store.ready().await;
     // As the kube-apiserver that the histories were recorded on.
     let disable_admission_plugins = vec!["ServiceAccount".to_owned()];
-    let config = apiserver::Config { disable_admission_plugins, ..apiserver::Config::default() };
+    let key = tempfile::NamedTempFile::new()?;
+    std::fs::write(&key, KeyPair::generate()?.serialize_pem())?;
+    let config = apiserver::Config {
+        disable_admission_plugins,
+        service_account_signing_key_file: Some(key.path().to_owned()),
+        service_account_issuers: vec!["https://kubernetes.default.svc".to_owned()],
+        ..apiserver::Config::default()
+    };
     let server = apiserver::start(config, store.client(), stop.clone()).await?;
+    // The server looks for changes of the file while it runs.
+    let stopped = stop.clone().cancelled_owned();
+    tokio::spawn(async move {
+        stopped.await;
+        drop(key);
+    });
     server.described().await;
     Ok((store, server))
 }

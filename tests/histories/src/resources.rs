@@ -22,6 +22,7 @@ const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 const RESOURCES: &[Resource] = &[
     cluster_wide("APIService", "apiregistration.k8s.io/v1", "apiservices"),
     cluster_wide("CSIDriver", "storage.k8s.io/v1", "csidrivers"),
+    cluster_wide("CertificateSigningRequest", "certificates.k8s.io/v1", "certificatesigningrequests"),
     cluster_wide("ClusterRole", "rbac.authorization.k8s.io/v1", "clusterroles"),
     cluster_wide("CSINode", "storage.k8s.io/v1", "csinodes"),
     namespaced("CSIStorageCapacity", "storage.k8s.io/v1", "csistoragecapacities"),
@@ -58,6 +59,7 @@ const RESOURCES: &[Resource] = &[
     cluster_wide("RuntimeClass", "node.k8s.io/v1", "runtimeclasses"),
     namespaced("Service", "v1", "services"),
     namespaced("ServiceAccount", "v1", "serviceaccounts"),
+    cluster_wide("ServiceCIDR", "networking.k8s.io/v1", "servicecidrs"),
     namespaced("StatefulSet", "apps/v1", "statefulsets"),
     cluster_wide("StorageClass", "storage.k8s.io/v1", "storageclasses"),
     cluster_wide("ValidatingAdmissionPolicy", ADMISSION, "validatingadmissionpolicies"),

@@ -1,6 +1,6 @@
 //! A HorizontalPodAutoscaler. Custom resources stand in for the APIs of resource metrics and of external metrics.
 //!
-//! Our period is fixed and upstream's is shortened, so windows and periods either end at once or outlast the run.
+//! Steps take other times on the two sides, so windows and periods either end at once or outlast the run.
 
 use kubeclient::Value;
 use serde_json::json;
@@ -11,6 +11,8 @@ use crate::kubelet::Fate;
 use crate::step::{Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "autoscaler", manager: &AUTOSCALING, steps: 22, generate };
+pub(super) const TUNED: Family =
+    Family { name: "tuned-autoscaler", manager: &TUNING, steps: 22, generate: generate_tuned };
 
 const KIND: &str = "HorizontalPodAutoscaler";
 const TARGET: &str = "StatefulSet";
@@ -24,8 +26,19 @@ const AUTOSCALING: Manager = Manager {
     setup: metrics_apis,
     blur,
     quiet_ms: 2300,
-    our_quiet_ms: 16_000,
+    our_quiet_ms: 2300,
     histories_max: 40,
+};
+const TUNING: Manager = Manager {
+    name: "tuned-autoscaling",
+    flags: &[
+        "--horizontal-pod-autoscaler-sync-period=1s",
+        "--horizontal-pod-autoscaler-downscale-stabilization=0s",
+        "--horizontal-pod-autoscaler-tolerance=0.45",
+        "--horizontal-pod-autoscaler-cpu-initialization-period=0s",
+        "--horizontal-pod-autoscaler-initial-readiness-delay=1000h",
+    ],
+    ..AUTOSCALING
 };
 
 /// Any pod that lacks a request may be named.
@@ -56,6 +69,15 @@ fn metrics_apis() -> Vec<Request> {
 }
 
 fn generate(scene: &mut Scene) {
+    // The default window of five minutes would end during the run.
+    generate_with(scene, 3);
+}
+
+fn generate_tuned(scene: &mut Scene) {
+    generate_with(scene, usize::MAX);
+}
+
+fn generate_with(scene: &mut Scene, steps_without_behavior: usize) {
     if run_kubelet(scene, &[Fate::Available, Fate::Available, Fate::Available, Fate::Unready, Fate::Pending])
     {
         return;
@@ -71,8 +93,7 @@ fn generate(scene: &mut Scene) {
                           "minReplicas": 1 + scene.below(2), "maxReplicas": 2 + scene.below(5), "metrics": metrics(scene)});
         return scene.create(KIND, NAME, json!({"spec": spec}));
     };
-    // The default window of five minutes would end in virtual time.
-    let needs_behavior = scaler["spec"]["behavior"].is_null() && scene.number > 3;
+    let needs_behavior = scaler["spec"]["behavior"].is_null() && scene.number > steps_without_behavior;
     match scene.below(20) {
         choice if choice < 2 || needs_behavior => {
             let behavior = json!({"scaleUp": rules(scene), "scaleDown": rules(scene)});

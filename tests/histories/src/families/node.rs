@@ -38,7 +38,7 @@ const LONG_WAIT_S: u64 = 27;
 const NODES: [&str; 3] = ["anchor", "a", "b"];
 
 /// Two loops add taints, in any order.
-fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
+pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     if let Some(taints) = value.pointer_mut("/spec/taints").and_then(Value::as_array_mut) {
         taints.sort_by_key(|taint| format!("{} {}", taint["key"], taint["effect"]));
     }
@@ -88,17 +88,17 @@ fn beat(scene: &mut Scene, node: &str, later: usize) {
     );
 }
 
-fn set_condition(scene: &mut Scene, node: &str, kind: &str, status: &str) {
+pub(super) fn set_condition(scene: &mut Scene, node: &str, kind: &str, status: &str) {
     let condition = json!({"type": kind, "status": status, "lastHeartbeatTime": heartbeat(scene, 0)});
     scene.patch_status("Node", node, json!({"conditions": [condition]}));
 }
 
-fn exclude(scene: &mut Scene, node: &str, is_excluded: bool) {
+pub(super) fn exclude(scene: &mut Scene, node: &str, is_excluded: bool) {
     let labels = json!({"node.kubernetes.io/exclude-disruption": is_excluded.then_some("")});
     scene.patch("Node", node, json!({"metadata": {"labels": labels}}));
 }
 
-fn create(scene: &mut Scene, name: &str, zone: &str, ready: &str) {
+pub(super) fn create(scene: &mut Scene, name: &str, zone: &str, ready: &str) {
     let label = scene.pick(&["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"]);
     let ready = json!({"type": "Ready", "status": ready, "lastHeartbeatTime": heartbeat(scene, 0), "lastTransitionTime": "<t-5000>"});
     let labels = json!({label: zone, "kubernetes.io/os": "linux"});
