@@ -13,6 +13,7 @@ use ring::hmac;
 use serde_json::json;
 
 const SIGNATURE: &str = "jws-kubeconfig-";
+const ID_LENGTH: usize = 6;
 
 pub(crate) const CLEANING: Stateless = Stateless {
     name: "token-cleaner-controller",
@@ -36,7 +37,7 @@ fn decoded(token: BootstrapToken<'_>, field: &str) -> Option<String> {
 /// `None` if the token does not expire. As upstream, an invalid time counts as expired.
 fn end_s(token: BootstrapToken<'_>) -> Option<i64> {
     token.data().get("expiration").filter(|text| !text.is_empty())?;
-    Some(decoded(token, "expiration").and_then(|text| time::parse_s(text.trim())).unwrap_or(0))
+    Some(decoded(token, "expiration").and_then(|text| time::parse_s(&text)).unwrap_or(0))
 }
 
 fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
@@ -56,7 +57,8 @@ fn signing(token: BootstrapToken<'_>, now_s: i64) -> Option<(String, String)> {
     let id = decoded(token, "token-id")?;
     let may_sign = decoded(token, "usage-bootstrap-signing").as_deref() == Some("true")
         && token.meta().name().strip_prefix("bootstrap-token-") == Some(&id)
-        && !token.is_terminating()
+        && id.len() == ID_LENGTH
+        && id.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit())
         && end_s(token).is_none_or(|end_s| end_s > now_s);
     Some((id, decoded(token, "token-secret")?)).filter(|(_, secret)| may_sign && !secret.is_empty())
 }
@@ -87,8 +89,31 @@ fn plan_signatures(context: &Context<'_>, key: &Key) -> Plan {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn only_a_well_formed_token_signs() {
+        for (id, expiration, signs) in [
+            ("abc123", "", true),
+            ("abc123", "2030-01-01T00:00:00+02:00", true),
+            ("abc123", "2030-01-01T00:00:00Z\n", false),
+            ("abc12", "", false),
+            ("abc-12", "", false),
+        ] {
+            let data = [
+                ("token-id", id),
+                ("token-secret", "s"),
+                ("usage-bootstrap-signing", "true"),
+                ("expiration", expiration),
+            ];
+            let data = json!(BTreeMap::from(data.map(|(name, text)| (name, STANDARD.encode(text)))));
+            let token = json!({"metadata": {"name": format!("bootstrap-token-{id}")}, "data": data});
+            assert_eq!(signing(View::of(&token), 1).is_some(), signs, "{id} {expiration:?}");
+        }
+    }
 
     #[test]
     fn the_signature_is_that_of_kube_controller_manager() {
