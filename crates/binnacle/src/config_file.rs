@@ -69,7 +69,13 @@ const OF_CLIENTS: Refused = &[
         "this part of up has no port",
     ),
     (
-        &["root-ca-file", "cluster-signing-cert-", "cluster-signing-key-"],
+        &[
+            "root-ca-file",
+            "cluster-signing-cert-",
+            "cluster-signing-key-",
+            "cluster-signing-kube",
+            "cluster-signing-legacy-",
+        ],
         "up uses the keys in the folder pki",
     ),
     (&["controllers", "enable-garbage-collector"], "use the flag --controllers"),

@@ -3,11 +3,11 @@
 //! Invariants: a failure is one line on standard error and exit status 1; flags are checked before anything starts.
 
 mod inert;
+mod signing;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::Value;
@@ -19,7 +19,7 @@ use goflags::GoBool;
 use kubeclient::{Client, Transport};
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::signer::Signer;
+use self::signing::Signing;
 use crate::identities::Identities;
 use crate::nodes::node_ipam::{ClusterRanges, MaskSizes, PodRanges};
 use crate::registry::Selection;
@@ -63,15 +63,8 @@ struct Flags {
     /// With false, the garbage collector does not run
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
     enable_garbage_collector: GoBool,
-    /// CA certificate that signs approved certificate signing requests
-    #[arg(long, requires = "cluster_signing_key_file")]
-    cluster_signing_cert_file: Option<PathBuf>,
-    /// Private key of that CA
-    #[arg(long, requires = "cluster_signing_cert_file")]
-    cluster_signing_key_file: Option<PathBuf>,
-    /// Longest validity of a signed certificate [default: 8760h]
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
-    cluster_signing_duration: Option<Duration>,
+    #[command(flatten)]
+    signing: Signing,
     #[command(flatten)]
     tuning: Tuning,
     /// Each controller acts as its own service account in kube-system [default: if the API server issues and accepts
@@ -85,6 +78,10 @@ struct Flags {
 struct ReadError {
     path: PathBuf,
     source: std::io::Error,
+}
+
+fn read(path: &Path) -> Result<String, ReadError> {
+    std::fs::read_to_string(path).map_err(|source| ReadError { path: path.to_owned(), source })
 }
 
 /// The process is healthy while it answers: a task that fails ends it.
@@ -126,7 +123,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 #[non_exhaustive]
 pub struct Options {
     pub pod_ranges: PodRanges,
-    /// For [`Signer::with_validity_max`].
+    /// For [`crate::Signer::with_validity_max`].
     pub signing_duration: Option<Duration>,
     pub tuning: Tuning,
 }
@@ -144,27 +141,20 @@ fn parse(arguments: Vec<OsString>) -> Result<(Flags, Options), clap::Error> {
             .without(&flags.service_cluster_ip_range.0),
         GoBool(false) => PodRanges::default(),
     };
-    let options =
-        Options { pod_ranges, signing_duration: flags.cluster_signing_duration, tuning: flags.tuning };
+    let options = Options { pod_ranges, signing_duration: flags.signing.duration, tuning: flags.tuning };
     Ok((flags, options))
 }
 
 fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = flags.common.endpoint(None)?;
-    let read = |path: &Option<PathBuf>| -> Result<Option<String>, ReadError> {
-        let Some(path) = path else { return Ok(None) };
-        let text = std::fs::read_to_string(path);
-        text.map(Some).map_err(|source| ReadError { path: path.clone(), source })
-    };
-    let root_ca_pem = read(&flags.root_ca_file)?;
-    let signing = read(&flags.cluster_signing_cert_file)?.zip(read(&flags.cluster_signing_key_file)?);
-    let signer = signing.map(|(certificate, key)| Signer::new(&certificate, &key)).transpose()?;
+    let root_ca_pem = flags.root_ca_file.as_deref().map(read).transpose()?;
     let identity = flags.identity.unwrap_or_else(|| format!("controllers-{}", std::process::id()));
     let config = Config {
         identity: identity.clone(),
         alone: false,
         root_ca_pem,
-        signer: signer.map(|signer| Arc::new(signer.with_validity_max(options.signing_duration))),
+        signer: flags.signing.for_all()?,
+        signers_by_name: flags.signing.by_name()?,
         controllers: match flags.enable_garbage_collector {
             GoBool(true) => flags.controllers,
             GoBool(false) => format!("{},-garbage-collector-controller", flags.controllers).parse()?,

@@ -1,5 +1,6 @@
 //! The controllers with the names of kube-controller-manager, and the flag `--controllers=*,-foo` that selects them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use reconciler::Controller;
@@ -14,6 +15,7 @@ use crate::{auth, devices, lifecycle, network, nodes, storage, workloads};
 pub(crate) struct Settings {
     pub(crate) root_ca_pem: Option<String>,
     pub(crate) signer: Option<Arc<Signer>>,
+    pub(crate) signers_by_name: BTreeMap<String, Arc<Signer>>,
     pub(crate) pod_ranges: PodRanges,
     pub(crate) tuning: Tuning,
 }
@@ -26,7 +28,10 @@ pub(crate) fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(auth::bootstrap::SIGNING),
         Box::new(auth::certificates::APPROVING),
         Box::new(auth::certificates::CLEANING),
-        Box::new(auth::certificates::SigningController { signer: settings.signer.clone() }),
+        Box::new(auth::certificates::SigningController {
+            signer: settings.signer.clone(),
+            by_name: settings.signers_by_name.clone(),
+        }),
         Box::new(auth::cluster_role_aggregation::CONTROLLER),
         Box::new(auth::service_account::CONTROLLER),
         Box::new(auth::service_account::RootCaPublisher { pem: settings.root_ca_pem.clone() }),

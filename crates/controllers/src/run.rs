@@ -1,5 +1,6 @@
 //! Takes the Lease, and runs the selected controllers while no kube-controller-manager holds its own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
@@ -27,6 +28,8 @@ pub struct Config {
     pub root_ca_pem: Option<String>,
     /// Signs certificates; without it, approved requests are not signed.
     pub signer: Option<Arc<Signer>>,
+    /// Take its place for requests with these values of `signerName`.
+    pub signers_by_name: BTreeMap<String, Arc<Signer>>,
     pub controllers: Selection,
     /// Nodes without a `podCIDR` get a part of these ranges.
     pub pod_ranges: PodRanges,
@@ -56,6 +59,7 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
     let settings = Settings {
         root_ca_pem: config.root_ca_pem,
         signer: config.signer,
+        signers_by_name: config.signers_by_name,
         pod_ranges: config.pod_ranges,
         tuning: config.tuning,
     };

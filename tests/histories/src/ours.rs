@@ -91,6 +91,7 @@ impl Ours {
             identities: Identities::Local(Arc::new(of_account)),
             root_ca_pem: Some(ROOT_CA.to_owned()),
             signer: Some(Arc::new(signer()?.with_validity_max(options.signing_duration))),
+            signers_by_name: BTreeMap::new(),
             pod_ranges: options.pod_ranges,
             tuning: options.tuning,
         };

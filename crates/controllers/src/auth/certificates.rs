@@ -3,6 +3,7 @@
 //! Invariant: a request is approved only if the API server confirms that its author may request such a certificate.
 //! Source of rules and texts: upstream's `pkg/controller/certificates`. Not here: the signature (signer.rs).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,10 +22,10 @@ use tracing::error;
 
 use super::signer::{CertificateRequest, Signer, not_after_s};
 
-const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
-const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
-const LEGACY: &str = "kubernetes.io/legacy-unknown";
+pub(crate) const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
+pub(crate) const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
+pub(crate) const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
+pub(crate) const LEGACY: &str = "kubernetes.io/legacy-unknown";
 const NODES: &str = "system:nodes";
 /// How long a request is kept after it was issued or refused, and while it waits for that.
 /// Source: upstream's `cleaner.go`.
@@ -42,8 +43,9 @@ pub(crate) const APPROVING: Stateless = Stateless {
 };
 
 pub(crate) struct SigningController {
-    /// Without it, approved requests are not signed.
+    /// For the names that `by_name` lacks. Without it, their requests are left to others.
     pub(crate) signer: Option<Arc<Signer>>,
+    pub(crate) by_name: BTreeMap<String, Arc<Signer>>,
 }
 
 impl Controller for SigningController {
@@ -60,7 +62,11 @@ impl Controller for SigningController {
     }
 
     fn plan(&self, context: &Context<'_>, key: &Key) -> Plan {
-        self.signer.as_ref().map(|signer| plan_signature(signer, context, key)).unwrap_or_default()
+        let Some(request) = context.cache.get::<CertificateSigningRequest>("", &key.name) else {
+            return Plan::default();
+        };
+        let signer = self.by_name.get(request.spec().signer_name()).or(self.signer.as_ref());
+        signer.map(|signer| plan_signature(signer, context, request)).unwrap_or_default()
     }
 }
 
@@ -182,10 +188,7 @@ async fn is_authorized(
     Ok(SubjectAccessReview::of(&answer).status().allowed())
 }
 
-fn plan_signature(signer: &Signer, context: &Context<'_>, key: &Key) -> Plan {
-    let Some(request) = context.cache.get::<CertificateSigningRequest>("", &key.name) else {
-        return Plan::default();
-    };
+fn plan_signature(signer: &Signer, context: &Context<'_>, request: CertificateSigningRequest<'_>) -> Plan {
     let name = request.spec().signer_name();
     let is_due = request.is_true("Approved")
         && !request.is_true("Failed")
@@ -195,7 +198,7 @@ fn plan_signature(signer: &Signer, context: &Context<'_>, key: &Key) -> Plan {
     }
     if signer.has_expired(context.now.wall_s) {
         // It has not failed: another CA may sign it.
-        error!(request = &*key.name, "cannot sign a certificate, because the CA has expired");
+        error!(request = request.meta().name(), "cannot sign a certificate, because the CA has expired");
         return Plan::default();
     }
     let mut changed = request.to_json();
@@ -251,8 +254,9 @@ fn plan_cleaning(context: &Context<'_>, key: &Key) -> Plan {
     if end_s <= context.now.wall_s {
         return Action::delete(request).into();
     }
-    let pause = Duration::from_secs(u64::try_from(end_s - context.now.wall_s).unwrap_or(1));
-    Plan { actions: Vec::new(), wake_ms: u64::try_from(pause.as_millis()).ok() }
+    let mut plan = Plan::default();
+    plan.wake_in_s(end_s - context.now.wall_s);
+    plan
 }
 
 #[cfg(test)]
@@ -282,6 +286,25 @@ mod tests {
                "status": {"conditions": [{"type": "Approved", "status": "True"}]}})
     }
 
+    fn plan(controller: &SigningController, request: Value) -> Plan {
+        let mut cache = Cache::default();
+        cache.apply(Kind::CertificateSigningRequest, ObjectText::of(&Arc::new(request)), 0);
+        let context = Context { cache: &cache, now: Now { wall_s: 1_800_000_000, ms: 0 }, failure: None };
+        controller.plan(&context, &Key::new("", "a"))
+    }
+
+    #[test]
+    fn a_ca_of_one_signer_signs_for_no_other() {
+        for (name, actions) in [(KUBELET_CLIENT, 1), (KUBELET_SERVING, 0), (CLIENT, 0)] {
+            let by_name = BTreeMap::from([(name.to_owned(), signer().into())]);
+            let plan = plan(
+                &SigningController { signer: None, by_name },
+                request(NODES, &["digital signature", "client auth"]),
+            );
+            assert_eq!(plan.actions.len(), actions, "{name}");
+        }
+    }
+
     #[test]
     fn an_approved_kubelet_gets_its_certificate_and_nobody_else_does() {
         let good = ["digital signature", "client auth"];
@@ -291,14 +314,8 @@ mod tests {
             ("dev", &good, "subject organization is not system:nodes"),
             (NODES, &["digital signature", "server auth"], wrong),
         ] {
-            let mut cache = Cache::default();
-            cache.apply(
-                Kind::CertificateSigningRequest,
-                ObjectText::of(&Arc::new(request(organization, usages))),
-                0,
-            );
-            let context = Context { cache: &cache, now: Now { wall_s: 1_800_000_000, ms: 0 }, failure: None };
-            let plan = plan_signature(&signer(), &context, &Key::new("", "a"));
+            let controller = SigningController { signer: Some(signer().into()), by_name: BTreeMap::new() };
+            let plan = plan(&controller, request(organization, usages));
             let [Action::Update { object, .. }] = plan.actions.as_slice() else { panic!("{plan:?}") };
             let object = CertificateSigningRequest::of(object);
             assert_eq!(!object.status().certificate().is_empty(), refusal.is_empty(), "{usages:?}");

@@ -8,7 +8,6 @@ const CLOUD: &str = "it is for the controllers of a cloud, which a cloud-control
 const LEASE: &str =
     "instances always take turns by the Lease kube-system/binnacle-controllers, with the default times";
 const REQUESTS: &str = "the rate of requests has no limit, but their number at a time has";
-const SIGNER: &str = "all signers use --cluster-signing-cert-file";
 const VOLUMES: &str = "no volume plugin is built in, and no file is touched";
 const WORKERS: &str = "each controller works on up to 16 objects at a time";
 
@@ -18,14 +17,6 @@ pub(super) const ROWS: &[Row] = &[
     ("cloud-config", NONE, CLOUD),
     ("cloud-provider", Values(&["external"]), CLOUD),
     ("cluster-name", Any, CLOUD),
-    ("cluster-signing-kube-apiserver-client-cert-file", NONE, SIGNER),
-    ("cluster-signing-kube-apiserver-client-key-file", NONE, SIGNER),
-    ("cluster-signing-kubelet-client-cert-file", NONE, SIGNER),
-    ("cluster-signing-kubelet-client-key-file", NONE, SIGNER),
-    ("cluster-signing-kubelet-serving-cert-file", NONE, SIGNER),
-    ("cluster-signing-kubelet-serving-key-file", NONE, SIGNER),
-    ("cluster-signing-legacy-unknown-cert-file", NONE, SIGNER),
-    ("cluster-signing-legacy-unknown-key-file", NONE, SIGNER),
     ("concurrent-cron-job-syncs", Any, WORKERS),
     ("concurrent-daemonset-syncs", Any, WORKERS),
     ("concurrent-deployment-syncs", Any, WORKERS),
