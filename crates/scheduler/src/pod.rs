@@ -17,7 +17,7 @@ use crate::pod_affinity::PodAffinity;
 use crate::rejection::EXTENDER;
 use crate::resources::{Requests, is_sidecar};
 use crate::spread::SpreadConstraint;
-use crate::volumes::{ClaimReference, Disk};
+use crate::volumes::{ClaimReference, CsiVolume, Disk};
 
 /// Distinguishes pods that reuse a name.
 pub(crate) type PodUid = Arc<str>;
@@ -54,6 +54,8 @@ pub(crate) struct Pod {
     /// Images of all containers and image volumes, with their tags.
     pub(crate) images: Vec<String>,
     pub(crate) claims: Vec<ClaimReference>,
+    /// Volumes of old types that a CSI driver attaches.
+    pub(crate) migrated: Box<[CsiVolume]>,
     /// Disks of old volume types that only one pod can write to.
     pub(crate) disks: Vec<Disk>,
     pub(crate) object: LazyObject,
@@ -102,6 +104,7 @@ impl Pod {
                 .iter()
                 .filter_map(|volume| ClaimReference::parse(volume, meta.name()))
                 .collect(),
+            migrated: spec.volumes().iter().filter_map(|volume| CsiVolume::migrated(volume, "")).collect(),
             disks: spec.volumes().iter().filter_map(Disk::parse).collect(),
             labels: Arc::new(labels),
             object: LazyObject::decoded(object.clone()),
@@ -137,7 +140,7 @@ impl Pod {
     pub(crate) fn demands(&self, unschedulable_plugins: &[&str]) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.namespace, &self.scheduler_name, self.priority, self.preempts).hash(&mut hasher);
-        (&self.requests.needed, &self.host_ports, &self.disks).hash(&mut hasher);
+        (&self.requests.needed, &self.host_ports, &self.disks, &self.migrated).hash(&mut hasher);
         // The pods of a StatefulSet differ in these.
         let rejected_by = |plugins: &[&str]| unschedulable_plugins.iter().any(|name| plugins.contains(name));
         if rejected_by(&["InterPodAffinity", "PodTopologySpread", EXTENDER]) {

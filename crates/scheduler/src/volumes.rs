@@ -3,6 +3,7 @@
 //! Not here: the claims and volumes themselves (storage.rs).
 
 use apimachinery::views::{View, corev1};
+use placement::migration;
 
 /// A persistent volume claim that a pod uses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,6 +20,42 @@ pub(crate) enum Disk {
     Aws { id: String },
     Iscsi { qualified_name: String, read_only: bool },
     Rbd { monitors: Vec<String>, pool: String, image: String, read_only: bool },
+}
+
+/// A volume that counts towards the limit of a CSI driver.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct CsiVolume {
+    pub(crate) driver: String,
+    pub(crate) handle: String,
+}
+
+/// Plugins whose volumes have no limit, although a driver serves them. Source: `nodevolumelimits/utils.go`.
+const UNLIMITED_PLUGINS: [&str; 2] = ["kubernetes.io/azure-file", "kubernetes.io/vsphere-volume"];
+
+impl CsiVolume {
+    /// The driver whose limit holds for the volumes that a provisioner makes.
+    pub(crate) fn driver(provisioner: &str) -> Option<&str> {
+        let driver = migration::driver_of(provisioner).unwrap_or(provisioner);
+        (!UNLIMITED_PLUGINS.contains(&provisioner)).then_some(driver)
+    }
+
+    /// What a volume of an old type is to its driver. Only a GCE disk has the `zone` in its handle.
+    pub(crate) fn migrated(volume: corev1::Volume<'_>, zone: &str) -> Option<CsiVolume> {
+        let (plugin, handle) = if let Some(source) = volume.aws_elastic_block_store().option() {
+            let id = source.volume_id();
+            let path = id.strip_prefix("aws://").and_then(|url| url.split_once('/'));
+            ("kubernetes.io/aws-ebs", path.map_or(id, |(_, path)| path.trim_matches('/')).to_owned())
+        } else if let Some(source) = volume.gce_persistent_disk().option() {
+            ("kubernetes.io/gce-pd", format!("{zone}/{}", source.pd_name()))
+        } else if let Some(source) = volume.azure_disk().option() {
+            ("kubernetes.io/azure-disk", source.disk_uri().to_owned())
+        } else if let Some(source) = volume.cinder().option() {
+            ("kubernetes.io/cinder", source.volume_id().to_owned())
+        } else {
+            ("kubernetes.io/portworx-volume", volume.portworx_volume().option()?.volume_id().to_owned())
+        };
+        Some(CsiVolume { driver: migration::driver_of(plugin)?.to_owned(), handle })
+    }
 }
 
 impl ClaimReference {

@@ -26,6 +26,7 @@ mod volume;
 mod zone;
 
 // Shared by families.
+mod volume_limit;
 mod workloads;
 
 use anyhow::{Context as _, Result};
@@ -54,6 +55,7 @@ pub(crate) const ALL: &[&Family] = &[
     &resource_claim::FAMILY,
     &role::FAMILY,
     &scheduler::FAMILY,
+    &volume_limit::FAMILY,
     &service_cidr::FAMILY,
     &stateful_set::FAMILY,
     &volume::FAMILY,

@@ -11,6 +11,7 @@ use apimachinery::views::{self, Map, View, corev1, storagev1};
 use placement::NodeSelector;
 
 use crate::labels::{Labels, labels_of, selector, selects};
+use crate::volumes::CsiVolume;
 
 /// On a claim: the node for which a volume is to be made.
 pub(super) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -59,8 +60,9 @@ pub(crate) struct Volume {
     deleting: bool,
     pub(crate) nodes: NodeSelector,
     pub(crate) labels: Labels,
-    /// Driver and handle of a CSI volume.
-    pub(crate) csi: Option<(String, String)>,
+    pub(crate) csi: Option<CsiVolume>,
+    /// For a volume of an old type.
+    pub(crate) migrated: Option<CsiVolume>,
     pub(crate) object: Arc<Value>,
 }
 
@@ -118,6 +120,9 @@ impl Volume {
         let volume = corev1::PersistentVolume::of(object);
         let (meta, spec) = (volume.metadata(), volume.spec());
         let claim = spec.claim_ref().option();
+        let zone = meta
+            .label("failure-domain.beta.kubernetes.io/zone")
+            .or(meta.label("topology.kubernetes.io/zone"));
         Volume {
             name: meta.name().to_owned(),
             claim: claim
@@ -134,7 +139,12 @@ impl Volume {
             deleting: meta.deletion_timestamp().is_some(),
             nodes: NodeSelector::of(spec.node_affinity().required()),
             labels: labels_of(object),
-            csi: spec.csi().option().map(|csi| (csi.driver().to_owned(), csi.volume_handle().to_owned())),
+            csi: spec.csi().option().map(|csi| CsiVolume {
+                driver: csi.driver().to_owned(),
+                handle: csi.volume_handle().to_owned(),
+            }),
+            // These sources have the same fields as in a pod.
+            migrated: CsiVolume::migrated(View::of(spec.json()), zone.unwrap_or_default()),
             object: object.clone(),
         }
     }

@@ -120,7 +120,7 @@ fn health(members: &[Member]) -> Health {
     match size {
         0 => Health::Empty,
         _ if unready < 3 || unready == size || unready * 10 < size * 6 => Health::HealthyOrLost,
-        ..=5 => Health::SmallAndUnhealthy,
+        1..=5 => Health::SmallAndUnhealthy,
         _ => Health::LargeAndUnhealthy,
     }
 }
