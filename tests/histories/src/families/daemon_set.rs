@@ -33,7 +33,7 @@ fn generate(scene: &mut Scene) {
         return ["a", "b"].into_iter().for_each(|node| add_node(scene, node));
     }
     let Some(set) = scene.get(KIND, NAME) else { return create(scene) };
-    match scene.below(32) {
+    match scene.below(35) {
         0..=4 => change_image(scene, KIND),
         5..=9 => roll_slowly(scene, &set),
         10..=14 => heal_pod(scene),
@@ -57,6 +57,18 @@ fn generate(scene: &mut Scene) {
             add_stray_pod(scene, pod);
         }
         29 | 30 => disturb_revision(scene),
+        32..=34 => {
+            // Pods stay on a node with this taint, but no new one may come.
+            let node = format!("{}-{}", scene.namespace.clone(), scene.pick(&["a", "b"]));
+            scene.patch(
+                "Node",
+                &node,
+                json!({"spec": {"taints": [{"key": "closed", "effect": "NoSchedule"}]}}),
+            );
+            then_poke(scene);
+            scene.then();
+            change_image(scene, KIND);
+        }
         _ => delete_owner(scene, KIND, &set),
     }
 }
@@ -77,6 +89,7 @@ fn pod_spec(scene: &mut Scene) -> Value {
         json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [in_zone]}});
     json!({
         "containers": containers(1), "nodeSelector": {"history": scene.namespace}, "hostNetwork": scene.chance(20),
+        "nodeName": scene.chance(12).then(|| format!("{}-a", scene.namespace)),
         "tolerations": scene.one_of(json!([null, [{"key": "taint", "operator": "Exists"}], [not_ready]])),
         "affinity": scene.one_of(json!([null, {"nodeAffinity": required}, {"nodeAffinity": {}}, {}]))})
 }

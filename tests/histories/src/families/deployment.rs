@@ -71,9 +71,13 @@ fn generate(scene: &mut Scene) {
                 {"progressDeadlineSeconds": i32::MAX}, {"progressDeadlineSeconds": DEADLINE_S}]));
             change_spec(scene, KIND, spec);
         }
+        22 | 33 if !is_paused => {
+            let key = scene.pick(&["kubernetes.io/change-cause", "example.com/note"]);
+            annotate(scene, key, &format!("step {}", scene.number));
+        }
         22 => annotate(scene, "kubernetes.io/change-cause", &format!("step {}", scene.number)),
         23 | 24 => {
-            let revision = scene.pick(&["0", "0", "1", "2", "9"]);
+            let revision = scene.pick(&["0", "0", "1", "2", "9", "last"]);
             annotate(scene, "deprecated.deployment.rollback.to", revision);
         }
         25 | 26 => miss_deadline(scene, &deployment),
@@ -121,7 +125,13 @@ fn miss_deadline(scene: &mut Scene, deployment: &Value) {
 
 fn disturb_set(scene: &mut Scene) {
     let Some(set) = scene.any("ReplicaSet", |_| true) else { return };
-    match scene.below(6) {
+    match scene.below(8) {
+        6 | 7 => {
+            let key = scene.pick(&["revision", "desired-replicas", "max-replicas"]);
+            let annotations =
+                json!({format!("deployment.kubernetes.io/{key}"): scene.one_of(json!([null, "none"]))});
+            scene.patch("ReplicaSet", name_of(&set), json!({"metadata": {"annotations": annotations}}));
+        }
         0 => scene.delete("ReplicaSet", name_of(&set), "Background"),
         1 | 2 => relabel(scene, "ReplicaSet", &set),
         3 => orphan(scene, "ReplicaSet", &set),

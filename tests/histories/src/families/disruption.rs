@@ -122,16 +122,19 @@ fn add_foreign_pod(scene: &mut Scene) {
     if scene.all("Pod").iter().any(|pod| name_of(pod).starts_with("stray")) {
         return;
     }
-    let name = format!("fleet-{}", scene.number);
+    let (name, kind) = (format!("fleet-{}", scene.number), scene.pick(&["StatefulSet", "ReplicaSet"]));
     let owner = scene.one_of(json!([
         null,
         {"apiVersion": "example.com/v1", "kind": "Unknown", "name": "one", "uid": "u", "controller": true},
         {"apiVersion": "v1", "kind": "Namespace", "name": scene.namespace, "uid": namespace["metadata"]["uid"],
          "controller": true},
         {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "gone", "uid": "u", "controller": true},
+        {"apiVersion": "apps/v1", "kind": kind, "name": NAME, "uid": "u", "controller": true},
+        {"apiVersion": "v1", "kind": "ReplicationController", "name": NAME, "uid": "u", "controller": true},
         {"apiVersion": "example.net/v1", "kind": "Fleet", "name": name, "uid": "u", "controller": true}]));
     if owner["kind"] == "Fleet" {
-        scene.create("Fleet", &name, json!({"spec": {}}));
+        let replicas = scene.one_of(json!([null, 3]));
+        scene.create("Fleet", &name, json!({"spec": {"replicas": replicas}}));
     }
     if !owner.is_null() {
         pod["metadata"]["ownerReferences"] = json!([owner]);

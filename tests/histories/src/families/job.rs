@@ -28,20 +28,15 @@ fn generate(scene: &mut Scene) {
         return end(scene, &job);
     }
     let restarts_in_place = spec["template"]["spec"]["restartPolicy"] == "OnFailure";
-    match scene.below(36) {
+    match scene.below(41) {
         0..=7 => change_fate(scene, &[Fate::Exited(0)]),
         8..=13 if restarts_in_place => restart_container(scene),
         8..=13 => change_fate(scene, &[Fate::Exited(1), Fate::Exited(2), Fate::Exited(3), Fate::Exited(42)]),
         14 => change_fate(scene, &[Fate::ExitedLate(1)]),
         15..=18 => delete_running_pod(scene),
-        19 => {
-            let Some(pod) = scene.any("Pod", is_active) else { return };
-            scene.patch_status(
-                "Pod",
-                name_of(&pod),
-                json!({"conditions": [{"type": "Doomed", "status": "True"}]}),
-            );
-        }
+        19 | 36 | 37 => doom(scene),
+        38 | 39 if !restarts_in_place => end_before_sidecar(scene),
+        40 if !restarts_in_place => add_succeeded_stray(scene, spec),
         20 => {
             let Some(pod) = scene.any("Pod", kubelet::is_stopping).filter(|pod| !kubelet::has_ended(pod))
             else {
@@ -79,6 +74,10 @@ fn create(scene: &mut Scene) {
     }
     if scene.chance(55) {
         make_indexed(scene, &mut spec, completions);
+    } else if scene.chance(50) {
+        let policy = scene.one_of(json!([null, "Always"]));
+        spec["template"]["spec"]["initContainers"] =
+            json!([{"name": "first", "image": "image:1", "restartPolicy": policy}]);
     }
     let for_index = if spec["backoffLimitPerIndex"].is_null() { "Count" } else { "FailIndex" };
     match scene.below(20) {
@@ -130,9 +129,33 @@ fn resize(scene: &mut Scene, spec: &Value) {
 
 fn restart_container(scene: &mut Scene) {
     let Some(pod) = scene.any("Pod", is_active) else { return };
-    let mut statuses = pod["status"]["containerStatuses"].clone();
-    statuses[0]["restartCount"] = json!(statuses[0]["restartCount"].as_i64().unwrap_or(0) + 1);
-    scene.patch_status("Pod", name_of(&pod), json!({"containerStatuses": statuses}));
+    let is_init = pod["spec"]["initContainers"].is_array() && scene.chance(50);
+    let (field, name) = if is_init { ("initContainerStatuses", "first") } else { ("containerStatuses", "c") };
+    let mut status = pod["status"][field][0].clone();
+    (status["name"], status["restartCount"]) =
+        (json!(name), json!(status["restartCount"].as_i64().unwrap_or(0) + 1));
+    scene.patch_status("Pod", name_of(&pod), json!({field: [status]}));
+}
+
+/// Gives a pod the condition that the failure policy asks for. Mostly it then fails.
+fn doom(scene: &mut Scene) {
+    let Some(pod) = scene.any("Pod", is_active) else { return };
+    scene.patch_status("Pod", name_of(&pod), json!({"conditions": [{"type": "Doomed", "status": "True"}]}));
+    if scene.chance(80) {
+        scene.send(kubelet::set_fate(&pod, Fate::Exited(1)));
+    }
+}
+
+/// The backoff begins when the last sidecar has ended.
+fn end_before_sidecar(scene: &mut Scene) {
+    let Some(pod) = scene.any("Pod", |pod| is_active(pod) && pod["spec"]["initContainers"].is_array()) else {
+        return;
+    };
+    let end =
+        json!({"exitCode": scene.pick(&[0, 1, 3, 42]), "finishedAt": scene.pick(&["<t-5000>", "<t+90000>"])});
+    let statuses = json!([{"name": "first", "state": {"terminated": end}}]);
+    scene.patch_status("Pod", name_of(&pod), json!({"initContainerStatuses": statuses}));
+    scene.send(kubelet::set_fate(&pod, Fate::Exited(1)));
 }
 
 /// The backoff begins when the pod stopped being ready: long ago, or in the future.
@@ -160,6 +183,18 @@ fn add_stray(scene: &mut Scene, spec: &Value) {
     let mut pod = spec["template"].clone();
     pod["metadata"]["annotations"] = json!({INDEX: scene.pick(&["0", "1", "9", "none"])});
     add_stray_pod(scene, pod);
+}
+
+/// It is adopted only after it has succeeded, so the Job may get more completions than it wants.
+fn add_succeeded_stray(scene: &mut Scene, spec: &Value) {
+    let (name, mut pod) = (format!("stray-{}", scene.number), spec["template"].clone());
+    let labels = pod["metadata"]["labels"].take();
+    pod["metadata"] = json!({"annotations": {INDEX: scene.pick(&["0", "1", "-1"])}});
+    scene.create("Pod", &name, pod.clone());
+    pod["metadata"]["name"] = json!(name);
+    scene.send(kubelet::set_fate(&pod, Fate::Exited(0)));
+    let finalizers = scene.chance(80).then_some(["batch.kubernetes.io/job-tracking"]);
+    scene.patch("Pod", &name, json!({"metadata": {"labels": labels, "finalizers": finalizers}}));
 }
 
 fn end(scene: &mut Scene, job: &Value) {

@@ -40,7 +40,7 @@ fn generate(scene: &mut Scene) {
         scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"finalizers": null}}));
         return then_poke(scene);
     }
-    match scene.below(36) {
+    match scene.below(39) {
         // Ours makes no new revision then, on purpose.
         0..=5 if is_terminating(&set) => {}
         0..=5 => change_image(scene, KIND),
@@ -78,7 +78,10 @@ fn generate(scene: &mut Scene) {
                 then_poke(scene);
             }
         }
-        29 | 30 => disturb_claim(scene),
+        29 | 30 | 36 | 37 => disturb_claim(scene),
+        38 => {
+            scene.patch(KIND, NAME, json!({"metadata": {"annotations": {"cause": scene.number.to_string()}}}))
+        }
         31 if scene.is_determined("ControllerRevision") => disturb_revision(scene),
         31 => {}
         32 => {
@@ -156,9 +159,17 @@ fn disturb_claim(scene: &mut Scene) {
     let Some(namespace) = scene.get("Namespace", &scene.namespace) else { return };
     let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": scene.namespace,
                        "uid": namespace["metadata"]["uid"], "controller": scene.chance(60)});
-    match scene.chance(40) {
+    // Old releases wrote references that are no controllers.
+    let mut owners = claim["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
+    owners.retain(|owner| owner["kind"] != "Namespace");
+    match scene.below(5) {
+        0 | 1 => owners.clear(),
+        _ => owners.iter_mut().for_each(|owner| owner["controller"] = json!(false)),
+    }
+    owners.push(owner);
+    match scene.chance(25) {
         true => scene.delete(CLAIM, name_of(&claim), "Background"),
-        false => scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"ownerReferences": [owner]}})),
+        false => scene.patch(CLAIM, name_of(&claim), json!({"metadata": {"ownerReferences": owners}})),
     }
     then_poke(scene);
 }
