@@ -38,7 +38,8 @@ fn generate(scene: &mut Scene) {
             change_spec(scene, KIND, spec);
         }
         19 | 20 => disturb_job(scene),
-        21 => add_manual_job(scene, &cron),
+        // Upstream collects a new dependent of a foreground deletion only when it looks at the owner again.
+        21 if !is_terminating(&cron) => add_manual_job(scene, &cron),
         22 => toggle_refusal(scene, &["CREATE.jobs", "DELETE.jobs"]),
         23 => scene.patch_status(KIND, NAME, json!({"active": null})),
         24 if scene.chance(40) => {

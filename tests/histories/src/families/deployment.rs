@@ -136,7 +136,11 @@ fn disturb_set(scene: &mut Scene) {
         1 | 2 => relabel(scene, "ReplicaSet", &set),
         3 => orphan(scene, "ReplicaSet", &set),
         4 => toggle_hold(scene, "ReplicaSet", &set),
+        _ if is_refusing(scene) => {}
         _ => {
+            // Otherwise the set's controller races the Deployment's, which takes the change back.
+            set_refusal(scene, Some("UPDATE.replicasets"));
+            scene.then();
             let scale = json!({"spec": {"replicas": scene.below(4)}});
             scene.send([Request::new(Verb::MergePatch, "ReplicaSet", name_of(&set), scale).to("scale")]);
         }
