@@ -108,10 +108,10 @@ fn refusal(signer: &str, requested: &CertificateRequest, usages: &[&str]) -> Opt
     if let Some(kind) = forbidden.iter().find(|kind| requested.has_name(kind)) {
         return Some(format!("{kind} subjectAltNames are not allowed"));
     }
-    if !requested.common_name.starts_with("system:node:") {
-        return Some("subject common name does not begin with system:node:".to_owned());
-    }
-    (!fits).then(|| format!("usages did not match [{}]", needed.join(" ")))
+    let of_name = (!requested.common_name.starts_with("system:node:"))
+        .then(|| "subject common name does not begin with system:node:".to_owned());
+    let of_usages = (!fits).then(|| format!("usages did not match [{}]", needed.join(" ")));
+    if signer == KUBELET_CLIENT { of_name.or(of_usages) } else { of_usages.or(of_name) }
 }
 
 fn refusal_of_client(usages: &[&str]) -> Option<String> {

@@ -42,8 +42,7 @@ fn seconds(known: Option<i64>, nodes: usize) -> i64 {
 }
 
 fn plan(context: &Context<'_>, key: &Key) -> Plan {
-    let node = context.cache.get::<Node>("", &key.name).filter(|node| !node.is_terminating());
-    let Some(node) = node else { return Plan::default() };
+    let Some(node) = context.cache.get::<Node>("", &key.name) else { return Plan::default() };
     let known = node.meta().annotation(ANNOTATION);
     let wanted =
         seconds(known.and_then(|text| text.parse().ok()), context.cache.count(Kind::Node)).to_string();

@@ -174,7 +174,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
         {
             plan.set_status(set, census.status_after_deletion());
         }
-    } else if has_replicas && !plan.is_idle() && context.failure.is_none() {
+    } else if (has_replicas || census.completes_update()) && !plan.is_idle() && context.failure.is_none() {
         // As upstream, the status counts a superfluous pod also if that is gone at once.
         plan.set_status(set, census.status());
     }

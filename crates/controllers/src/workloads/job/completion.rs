@@ -71,8 +71,10 @@ pub(super) fn of_successes(job: Job<'_>, tally: &Tally<'_>) -> Option<Completion
 /// The time at which a running job fails.
 pub(super) fn deadline_s(job: Job<'_>, now: Now) -> Option<i64> {
     let limit_s = job.spec().active_deadline_seconds().filter(|_| job.spec().suspend() != Some(true))?;
-    // Earlier releases kept the start of a suspended job; it starts anew when it is resumed.
-    let started_s = job.status().start_time().unix_s().filter(|_| !job.is_true("Suspended"));
+    // Earlier releases kept the start of a suspended job; it starts anew when it is resumed. One that is being
+    // deleted keeps its condition.
+    let resumes = job.is_true("Suspended") && !job.is_terminating();
+    let started_s = job.status().start_time().unix_s().filter(|_| !resumes);
     Some(started_s.unwrap_or(now.wall_s).saturating_add(limit_s))
 }
 

@@ -18,9 +18,26 @@ pub(super) struct Census<'a> {
     pub(super) now: Now,
 }
 
+fn is_ready(pod: Pod<'_>) -> bool {
+    pod.status().phase() == "Running" && pod.is_ready()
+}
+
 impl Census<'_> {
     fn count(&self, test: impl Fn(Pod<'_>) -> bool) -> i64 {
         to_i64(self.pods.iter().filter(|pod| test(**pod)).count())
+    }
+
+    fn of_revision(&self, name: &str) -> i64 {
+        self.count(|pod| !pod.is_terminating() && revision_of(pod) == name)
+    }
+
+    /// As upstream, only the numbers count: a superfluous pod stands in for a missing one.
+    pub(super) fn completes_update(&self) -> bool {
+        let (spec, pods) = (self.set.spec(), to_i64(self.pods.len()));
+        self.current != self.update
+            && spec.update_strategy().type_() != "OnDelete"
+            && [pods, self.count(is_ready), self.of_revision(self.update)]
+                == [spec.replicas().unwrap_or(1); 3]
     }
 
     /// As upstream, the conditions that others have written stay until something else changes.
@@ -44,25 +61,16 @@ impl Census<'_> {
 
     fn counts(&self) -> Value {
         let spec = self.set.spec();
-        let is_ready = |pod: Pod<'_>| pod.status().phase() == "Running" && pod.is_ready();
         let is_available =
             |pod: Pod<'_>| is_ready(pod) && pods::is_available(pod, spec.min_ready_seconds(), self.now);
-        let of_revision = |name: &str| self.count(|pod| !pod.is_terminating() && revision_of(pod) == name);
-        let (replicas, ready, updated) =
-            (to_i64(self.pods.len()), self.count(is_ready), of_revision(self.update));
-        let is_complete = [replicas, ready, updated] == [spec.replicas().unwrap_or(1); 3];
-        let current = if is_complete && spec.update_strategy().type_() != "OnDelete" {
-            self.update
-        } else {
-            self.current
-        };
+        let current = if self.completes_update() { self.update } else { self.current };
         let mut status = json!({});
         let mut fields = StatefulSetStatusMut::of(&mut status);
         fields.observed_generation().set(self.set.meta().generation());
-        fields.ready_replicas().set(ready);
-        fields.current_replicas().set(of_revision(current));
-        fields.updated_replicas().set(updated);
-        fields.replicas().set(replicas);
+        fields.ready_replicas().set(self.count(is_ready));
+        fields.current_replicas().set(self.of_revision(current));
+        fields.updated_replicas().set(self.of_revision(self.update));
+        fields.replicas().set(to_i64(self.pods.len()));
         fields.available_replicas().set(self.count(is_available));
         fields.current_revision().set(current);
         fields.update_revision().set(self.update);
