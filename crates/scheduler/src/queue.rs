@@ -4,7 +4,8 @@
 //! - A pod has exactly one `State`.
 //! - Pure: the time is a parameter, in milliseconds of a monotonic clock.
 //! - Order: higher priority first, then the one that has waited longer since it arrived or last failed.
-//! - The backoff doubles with each attempt. While no pod is ready, pods leave it early, except after an error.
+//! - The backoff doubles with each rejection, or each error in a row. While no pod is ready, pods leave it
+//!   early, except after an error.
 //! - A pod that has waited 5 min for an event is retried anyway.
 //! - Waiting pods with the same demands form a group. An event retries one pod of a group, and only when that pod has
 //!   found a node or is gone the next one follows, because what one pod of a group cannot do, the others cannot either.
@@ -37,6 +38,10 @@ struct GroupKey {
 struct Entry {
     pod: Arc<Pod>,
     attempts: u32,
+    /// Attempts that have found no node.
+    rejections: u32,
+    /// Attempts that have failed otherwise since the last rejection.
+    errors: u32,
     arrived_ms: u64,
     /// When the pod arrived or last failed.
     since_ms: u64,
@@ -139,7 +144,16 @@ impl Queue {
         let Some(mut entry) = self.take(&uid) else {
             let state = if gated { State::Gated } else { State::Active };
             let (arrived_ms, since_ms) = (now_ms, now_ms);
-            let entry = Entry { pod, attempts: 0, arrived_ms, since_ms, state, group: None };
+            let entry = Entry {
+                pod,
+                attempts: 0,
+                rejections: 0,
+                errors: 0,
+                arrived_ms,
+                since_ms,
+                state,
+                group: None,
+            };
             return self.put(uid, entry);
         };
         entry.pod = pod;
@@ -220,7 +234,8 @@ impl Queue {
             };
             left = entry.group.take().filter(|old| *old != group);
             entry.since_ms = now_ms;
-            let backoff_until_ms = now_ms + self.backoff_ms(entry.attempts);
+            (entry.rejections, entry.errors) = (entry.rejections.saturating_add(1), 0);
+            let backoff_until_ms = now_ms + self.backoff_ms(entry.rejections);
             entry.state = State::Unschedulable { backoff_until_ms, group };
         }
         self.put(uid.clone(), entry);
@@ -232,7 +247,8 @@ impl Queue {
         let Some(mut entry) = self.take(uid) else { return };
         if entry.state == State::InFlight {
             entry.since_ms = now_ms;
-            entry.state = State::Backoff { until_ms: now_ms + self.backoff_ms(entry.attempts), error: true };
+            entry.errors = entry.errors.saturating_add(1);
+            entry.state = State::Backoff { until_ms: now_ms + self.backoff_ms(entry.errors), error: true };
         }
         self.put(uid.clone(), entry);
     }
@@ -279,8 +295,8 @@ impl Queue {
         None
     }
 
-    fn backoff_ms(&self, attempts: u32) -> u64 {
-        let doublings = attempts.saturating_sub(1).min(20);
+    fn backoff_ms(&self, failures: u32) -> u64 {
+        let doublings = failures.saturating_sub(1).min(20);
         (self.backoff_ms_first << doublings).min(self.backoff_ms_max)
     }
 

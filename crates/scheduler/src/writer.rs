@@ -31,7 +31,7 @@ use crate::plugins::{ExtensionPoint, Plan};
 use crate::pod::{Pod, PodUid};
 use crate::records::{Record, Records, now};
 use crate::storage::{VolumeBindingError, VolumePlan};
-use claims::{WriteClaimError, deallocate_claim, write_claim};
+use claims::{WriteClaimError, deallocate_claim, unreserve_claim, write_claim};
 
 /// Pause before a binding with an unknown outcome is sent again; it doubles each time.
 const RETRY_PAUSE_FIRST: Duration = Duration::from_secs(1);
@@ -112,6 +112,10 @@ pub(crate) enum Report {
         pod: Arc<Pod>,
         written: Plan,
         result: Result<(), PreBindError>,
+    },
+    /// The claims of a pod that was not bound no longer name it, as far as they could be written.
+    Unreserved {
+        pod: PodUid,
     },
     /// A pod to be evicted could not be deleted.
     NotEvicted {
@@ -215,6 +219,23 @@ impl Writer {
                 writer.term.ended().run_until_cancelled(deallocate_claim(&writer.client, &claim)).await;
             if let Some(Err(error)) = written {
                 debug!(claim = meta::of(&claim).name(), %error, "failed to deallocate a ResourceClaim");
+            }
+        });
+    }
+
+    /// Takes a pod out of these ResourceClaims in a task, which reports its end.
+    pub(crate) fn unreserve(&self, pod: PodUid, claims: Vec<Arc<Value>>) {
+        let writer = self.clone();
+        self.tasks.spawn("claim unreservation", async move {
+            let writes = async {
+                for claim in &claims {
+                    if let Err(error) = unreserve_claim(&writer.client, claim, &pod).await {
+                        debug!(claim = meta::of(claim).name(), %error, "failed to unreserve a ResourceClaim");
+                    }
+                }
+            };
+            if writer.term.ended().run_until_cancelled(writes).await.is_some() {
+                writer.report(Report::Unreserved { pod }).await;
             }
         });
     }

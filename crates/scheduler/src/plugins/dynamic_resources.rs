@@ -73,6 +73,15 @@ impl State<'_> {
         self.cluster.devices.allocator(claims)
     }
 
+    /// Whether the node has devices for the claims that have none yet.
+    fn check_open_claims(&self, node: &Node) -> Result<(), Rejection> {
+        match (self.extended_claim(node), &self.allocator) {
+            (Some((claim, _)), _) => self.allocator_with(&claim)?.check(node),
+            (None, Some(allocator)) => allocator.check(node),
+            (None, None) => Ok(()),
+        }
+    }
+
     fn outdated(&self) -> Option<&DeviceClaim> {
         self.extended.as_ref().and_then(|extended| extended.outdated)
     }
@@ -87,11 +96,7 @@ impl<'a> CycleState<'a> for State<'a> {
         if self.outdated().is_some() {
             return Err(Rejection::unresolvable("cannot schedule extended resource claim"));
         }
-        match (self.extended_claim(node), &self.allocator) {
-            (Some((claim, _)), _) => self.allocator_with(&claim)?.check(node)?,
-            (None, Some(allocator)) => allocator.check(node)?,
-            (None, None) => {}
-        }
+        self.check_open_claims(node)?;
         match self.allocated.iter().all(|claim| self.reaches(claim, node)) {
             true => Ok(()),
             false => Err(Rejection::unresolvable("resourceclaim not available on the node")),
@@ -125,7 +130,7 @@ impl<'a> CycleState<'a> for State<'a> {
         }
     }
 
-    /// A claim whose devices keep the pod away from a node can get others, if no other pod uses it.
+    /// A claim whose devices alone keep the pod away from a node can get others, if no other pod uses it.
     fn post_filter(&self, rejected: &mut dyn Iterator<Item = &Node>) -> Option<PostFilterResult> {
         if let Some(outdated) = self.outdated() {
             let deallocated = Some(outdated.object.clone());
@@ -135,7 +140,9 @@ impl<'a> CycleState<'a> for State<'a> {
             return None;
         }
         let nodes: Vec<&Node> = rejected.collect();
-        let blocks = |claim: &&&DeviceClaim| nodes.iter().any(|node| !self.reaches(claim, node));
+        let blocks = |claim: &&&DeviceClaim| {
+            nodes.iter().any(|node| !self.reaches(claim, node) && self.check_open_claims(node).is_ok())
+        };
         let mut blocking = self.allocated.iter().filter(blocks);
         let deallocated = blocking.find_map(|claim| claim.deallocated(self.pod));
         Some(match deallocated {

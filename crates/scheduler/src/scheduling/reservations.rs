@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
+use apimachinery::views::View;
 use tracing::debug;
 
 use super::{Scheduling, elapsed_ms, wake};
+use crate::devices::is_reserved;
 use crate::events::Event;
 use crate::plugins::Plan;
 use crate::pod::{Pod, PodUid};
@@ -50,7 +52,10 @@ impl Scheduling {
                 reservation.written = Some(written);
                 self.check_reservations();
             }
-            Err(error) => self.fail(&pod.uid, &error),
+            Err(error) => {
+                reservation.written = Some(written);
+                self.fail(&pod.uid, &error);
+            }
         }
     }
 
@@ -115,14 +120,20 @@ impl Scheduling {
 
     /// Removes a pod from the node on which it waits. Returns `false` if it does not wait.
     pub(super) fn release(&mut self, uid: &PodUid, why: &str) -> bool {
-        let Some(Reservation { node, plan, record, .. }) = self.reservations.remove(uid) else {
+        let Some(Reservation { node, plan, written, record, .. }) = self.reservations.remove(uid) else {
             return false;
         };
         debug!(pod = record.pod.full_name(), node, why, "unreserving the pod before its binding");
         // Its devices stay with the claims until it is known whether they are stored.
         self.cluster.storage.forget(&plan.volumes);
         self.cluster.forget_assumed(uid);
-        self.queue.failed(uid, self.now_ms());
+        let claims = written.into_iter().flat_map(|written| written.devices.claims).map(|claim| claim.object);
+        let reserved: Vec<_> = claims.filter(|claim| is_reserved(View::of(claim), uid)).collect();
+        match reserved.is_empty() {
+            true => self.queue.failed(uid, self.now_ms()),
+            // The pod returns to the queue afterwards, or the write could undo its next reservation.
+            false => self.writer.unreserve(uid.clone(), reserved),
+        }
         if let Some(node) = self.cluster.node(&node) {
             let event = Event::PodRemoved { pod: &record.pod, node };
             wake(&mut self.queue, &self.profiles, elapsed_ms(self.started), &event);

@@ -188,6 +188,7 @@ impl Scheduling {
         match report {
             Report::Bound(bound) => self.bound(bound),
             Report::Prepared { pod, written, result } => self.prepared(&pod, written, result),
+            Report::Unreserved { pod } => self.queue.failed(&pod, self.now_ms()),
             Report::NotEvicted { preemptor } => {
                 self.cluster.withdraw_nomination(&preemptor);
                 if let Some(pod) = self.queue.pod(&preemptor).cloned() {

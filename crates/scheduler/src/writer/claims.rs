@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::devices::extended::is_extended;
 use crate::devices::{ExtendedClaim, PlannedClaim, is_reserved};
-use crate::pod::Pod;
+use crate::pod::{Pod, PodUid};
 use crate::records::now;
 
 /// On a claim with devices: they are released before the claim is deleted.
@@ -95,6 +95,18 @@ pub(crate) async fn deallocate_claim(client: &Client, claim: &Value) -> Result<(
     }
     let options = DeleteOptions { uid: meta.uid().to_owned(), ..DeleteOptions::default() };
     claims.delete(meta.name(), &options).await.map(drop)
+}
+
+/// Takes the pod out of the claim's users. A claim for extended resources is deleted.
+pub(crate) async fn unreserve_claim(client: &Client, claim: &Value, pod: &PodUid) -> Result<(), Error> {
+    if is_extended(claim) {
+        return deallocate_claim(client, claim).await;
+    }
+    let meta = meta::of(claim);
+    let claims = client.api("resource.k8s.io", "v1", "resourceclaims").namespace(meta.namespace());
+    let users = json!([{"$patch": "delete", "uid": &**pod}]);
+    let patch = json!({"metadata": {"uid": meta.uid()}, "status": {"reservedFor": users}});
+    claims.patch_status(meta.name(), &Patch::Strategic(patch)).await.map(drop)
 }
 
 /// Stores the claim's devices, if they are new, and reserves it for the pod.
