@@ -14,14 +14,15 @@ pub(super) const HOLD: &str = "example.com/hold";
 /// The label of a namespace, or of a cluster-wide object, that says which writes of controllers to it are refused, such
 /// as `CREATE.pods` or `UPDATE.nodes.status`.
 const REFUSES: &str = "refuses";
+/// A CronJob is touched before its Jobs, or the status with the Job that it then creates has a conflict.
 const OWNERS: [&str; 8] = [
     "ReplicaSet",
     "ReplicationController",
     "Deployment",
     "StatefulSet",
     "DaemonSet",
-    "Job",
     "CronJob",
+    "Job",
     "PodDisruptionBudget",
 ];
 
