@@ -51,7 +51,7 @@ const DEVICES: &str = "running PreBind plugin \"DynamicResources\"";
 pub(crate) enum PreBindError {
     #[error("{VOLUMES}: {0}")]
     WriteVolumes(Error),
-    #[error("{VOLUMES}: node \"{node}\" not found")]
+    #[error("{VOLUMES}: failed to get node \"{node}\": node \"{node}\" not found")]
     NodeNotFound { node: String },
     #[error("{VOLUMES}: {0}")]
     VolumeBinding(VolumeBindingError),

@@ -276,7 +276,12 @@ async fn a_pod_whose_volume_cannot_be_made_on_its_node_is_no_longer_nominated_th
     frames[1].send(event("MODIFIED", nominated)).unwrap();
     server.expect_no_request().await;
     // The provisioner gives up by taking the node back.
-    frames[3].send(event("MODIFIED", claim(6, json!({}), ""))).unwrap();
+    frames[3]
+        .send(event(
+            "MODIFIED",
+            claim(6, json!({"volume.kubernetes.io/storage-provisioner": "example.com/disks"}), ""),
+        ))
+        .unwrap();
     let why =
         "running PreBind plugin \"VolumeBinding\": binding volumes: provisioning failed for PVC \"claim\"";
     server.expect_request(&format!("condition of user: {why}; user has no room any more")).await;

@@ -36,14 +36,18 @@ pub(crate) enum Progress<E> {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeBindingError {
-    #[error("persistentvolume \"{name}\" not found")]
+    #[error("failed to check binding: persistentvolume \"{name}\" not found")]
     VolumeNotFound { name: String },
-    #[error("persistentvolumeclaim \"{name}\" not found")]
+    #[error("failed to check binding: persistentvolumeclaim \"{name}\" not found")]
     ClaimNotFound { name: String },
-    #[error("pv \"{volume}\" node affinity doesn't match node \"{node}\"")]
+    #[error("failed to check provisioning pvc: persistentvolumeclaim \"{name}\" not found")]
+    ProvisionedClaimNotFound { name: String },
+    #[error("pv \"{volume}\" node affinity doesn't match node \"{node}\": no matching NodeSelectorTerms")]
     NodeAffinity { volume: String, node: String },
     #[error("ClaimRef got reset for pv \"{volume}\"")]
     ClaimRefReset { volume: String },
+    #[error("selectedNode annotation reset for PVC \"{claim}\"")]
+    AnnotationsReset { claim: String },
     #[error("provisioning failed for PVC \"{claim}\"")]
     Provisioning { claim: String },
 }
@@ -139,14 +143,21 @@ impl Storage {
         for object in &written.claims {
             let meta = meta::of(object);
             let Some(claim) = self.seen_claim(meta.namespace(), meta.name()) else {
-                return Progress::Failed(VolumeBindingError::ClaimNotFound { name: meta.name().to_owned() });
+                return Progress::Failed(VolumeBindingError::ProvisionedClaimNotFound {
+                    name: meta.name().to_owned(),
+                });
             };
             if revision(&claim.object) < revision(object) {
                 progress = Progress::Waiting;
                 continue;
             }
             if claim.selected_node.as_deref() != Some(node) {
-                return Progress::Failed(VolumeBindingError::Provisioning { claim: claim.name.clone() });
+                let has_none = meta::of(&claim.object).annotations().next().is_none();
+                let claim = claim.name.clone();
+                return Progress::Failed(match has_none {
+                    true => VolumeBindingError::AnnotationsReset { claim },
+                    false => VolumeBindingError::Provisioning { claim },
+                });
             }
             let volume = self.volumes.get(&claim.volume).map(|kept| &kept.seen);
             if let Some(conflict) = volume.and_then(|volume| unreachable(volume, node, node_labels)) {

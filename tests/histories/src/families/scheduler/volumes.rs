@@ -113,7 +113,13 @@ pub(super) fn bind(scene: &mut Scene) -> bool {
     let mut has_acted = false;
     for claim in scene.all(CLAIM).iter().filter(|claim| meta::of(claim).annotation(BOUND).is_none()) {
         let name = name_of(claim);
-        if let Some(volume) = scene.any(VOLUME, |volume| volume["spec"]["claimRef"]["name"] == name) {
+        let reserved = scene.any(VOLUME, |volume| volume["spec"]["claimRef"]["name"] == name);
+        let is_chosen = reserved.is_some() || meta::of(claim).annotation(SELECTED).is_some();
+        if is_chosen && !has_acted && scene.chance(35) {
+            give_up(scene, name, reserved.as_ref());
+            return true;
+        }
+        if let Some(volume) = reserved {
             complete(scene, name, name_of(&volume));
         } else if meta::of(claim).annotation(SELECTED).is_some() {
             let volume = named(scene, name);
@@ -128,4 +134,13 @@ pub(super) fn bind(scene: &mut Scene) -> bool {
         scene.wait_s(1);
     }
     has_acted
+}
+
+/// Takes the scheduler's choice back, as a provisioner does that fails. The scheduler chooses again after its backoff.
+fn give_up(scene: &mut Scene, claim: &str, reserved: Option<&Value>) {
+    match reserved {
+        Some(volume) => scene.patch(VOLUME, name_of(volume), json!({"spec": {"claimRef": null}})),
+        None => scene.patch(CLAIM, claim, json!({"metadata": {"annotations": {SELECTED: null}}})),
+    }
+    scene.wait_s(4);
 }
