@@ -121,6 +121,9 @@ enum Progress {
 struct Batch {
     claims: Vec<Action>,
     pods: Vec<Action>,
+    /// Creations of pods whose claims exist.
+    pods_with_claims: Vec<Action>,
+    is_claim_refused: bool,
     events: Vec<Action>,
     /// Of pods that have ended.
     deletions: Vec<Action>,
@@ -252,13 +255,17 @@ impl<'a> SetState<'a> {
                     None => self.create_replica(context, ordinal, &mut batch),
                 });
             }
-            writes += batch.pods.len() + batch.deletions.len();
+            writes += batch.pods.len() + batch.pods_with_claims.len() + batch.deletions.len();
             // The ordinals of a batch do not wait for each other, so what was refused comes last.
             let is_refused = context.failure.is_some_and(|failure| failure.verb == Verb::Delete);
             let (first, last) =
                 if is_refused { (Vec::new(), batch.deletions) } else { (batch.deletions, Vec::new()) };
+            let creations = match batch.is_claim_refused {
+                true => [batch.pods_with_claims, batch.claims, batch.pods],
+                false => [batch.claims, batch.pods_with_claims, batch.pods],
+            };
             plan.actions.extend(
-                [batch.events, first, batch.claims, batch.pods, last, batch.taken].into_iter().flatten(),
+                [batch.events, first].into_iter().chain(creations).chain([last, batch.taken]).flatten(),
             );
             match progress {
                 Progress::Blocked => return false,
@@ -292,7 +299,9 @@ impl<'a> SetState<'a> {
             && refusal.message.contains(claim)
         {
             batch.events.push(fail(format!("failed to create PVC {claim}: {}", refusal.message)));
+            batch.is_claim_refused = true;
         }
+        let has_claims = missing.is_empty();
         batch.claims.extend(missing.into_iter().map(|(_, create)| create));
         if let Some(claim) = self.identity.terminating_claim(ordinal) {
             batch.events.push(fail(format!("pvc {claim} is being deleted")));
@@ -309,7 +318,7 @@ impl<'a> SetState<'a> {
             batch.taken.push(create);
             return Progress::Blocked;
         }
-        batch.pods.push(create);
+        if has_claims { &mut batch.pods_with_claims } else { &mut batch.pods }.push(create);
         Progress::Waits
     }
 

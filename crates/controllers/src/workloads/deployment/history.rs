@@ -52,9 +52,14 @@ pub(super) fn annotate_new(rollout: &Rollout<'_>, set: &mut Value) {
 /// history.
 pub(super) fn sync_annotations(rollout: &Rollout<'_>, set: ReplicaSet<'_>) -> Option<Action> {
     let mut changed = set.to_json();
-    copy_annotations(rollout.deployment, &mut changed);
+    // As upstream, a revision that is no number stays, and so do the other annotations.
+    let is_readable =
+        set.meta().annotation(REVISION).is_none_or(|text| text.is_empty() || text.parse::<i64>().is_ok());
+    if is_readable {
+        copy_annotations(rollout.deployment, &mut changed);
+    }
     let (known, next) = (revision(set), next_revision(rollout));
-    if known < next {
+    if is_readable && known < next {
         if known > 0 {
             let mut history: Vec<String> = set
                 .meta()

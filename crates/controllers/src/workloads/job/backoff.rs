@@ -16,9 +16,17 @@ use crate::workloads::pods;
 const PAUSE_S: i64 = 10;
 const PAUSE_S_MAX: i64 = 600;
 
-/// By uid of the job: the failures since its last success, and the end of the last one.
+/// By uid of the job.
 #[derive(Default)]
-pub(super) struct Backoffs(HashMap<String, (i64, i64)>);
+pub(super) struct Backoffs(HashMap<String, Failures>);
+
+/// Those since the job's last success.
+#[derive(Default)]
+struct Failures {
+    count: i64,
+    last_pod: String,
+    last_ended_s: i64,
+}
 
 impl Backoffs {
     pub(super) fn observe(&mut self, cache: &Cache, change: &Change<'_>) {
@@ -41,7 +49,7 @@ impl Backoffs {
             // A success that is reported late does not end the pause of a later failure that still waits to be counted.
             self.count_anew(cache, job);
         } else {
-            self.count(job, pod);
+            self.count(cache, job, pod);
         }
     }
 
@@ -50,10 +58,10 @@ impl Backoffs {
         self.0.remove(job.meta().uid());
         let mut pods: Vec<Pod<'_>> = cache.dependents(job.meta()).filter(|pod| is_tracked(*pod)).collect();
         pods.sort_by_cached_key(|pod| (ended_s(*pod), has_succeeded(*pod)));
-        pods.into_iter().for_each(|pod| self.count(job, pod));
+        pods.into_iter().for_each(|pod| self.count(cache, job, pod));
     }
 
-    fn count(&mut self, job: Job<'_>, pod: Pod<'_>) {
+    fn count(&mut self, cache: &Cache, job: Job<'_>, pod: Pod<'_>) {
         if !is_tracked(pod) || !counts(job, pod) {
             return;
         }
@@ -61,13 +69,19 @@ impl Backoffs {
             self.0.remove(job.meta().uid());
         } else if has_failed(job, pod) {
             let known = self.0.entry(job.meta().uid().to_owned()).or_default();
-            *known = (known.0 + 1, ended_s(pod));
+            known.count += 1;
+            // Of the failures that the job counts at once, the pause follows the latest.
+            let is_together =
+                cache.get::<Pod>(pod.meta().namespace(), &known.last_pod).is_some_and(is_tracked);
+            if !is_together || ended_s(pod) >= known.last_ended_s {
+                (known.last_pod, known.last_ended_s) = (pod.meta().name().to_owned(), ended_s(pod));
+            }
         }
     }
 
     /// The time before which the job creates no pod.
     pub(super) fn until_s(&self, job: Job<'_>) -> i64 {
-        self.0.get(job.meta().uid()).map_or(0, |(failures, ended_s)| ended_s + pause_s(*failures))
+        self.0.get(job.meta().uid()).map_or(0, |known| known.last_ended_s + pause_s(known.count))
     }
 }
 
