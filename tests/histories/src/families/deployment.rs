@@ -123,6 +123,10 @@ fn miss_deadline(scene: &mut Scene, deployment: &Value) {
     }
 }
 
+fn image(set: &Value) -> &Value {
+    &set["spec"]["template"]["spec"]["containers"][0]["image"]
+}
+
 fn disturb_set(scene: &mut Scene) {
     let Some(set) = scene.any("ReplicaSet", |_| true) else { return };
     match scene.below(8) {
@@ -133,6 +137,8 @@ fn disturb_set(scene: &mut Scene) {
             scene.patch("ReplicaSet", name_of(&set), json!({"metadata": {"annotations": annotations}}));
         }
         0 => scene.delete("ReplicaSet", name_of(&set), "Background"),
+        // Of several sets with the Deployment's template, ours keeps another current, on purpose.
+        1 | 2 if scene.any("ReplicaSet", |other| other != &set && image(other) == image(&set)).is_some() => {}
         1 | 2 => relabel(scene, "ReplicaSet", &set),
         3 => orphan(scene, "ReplicaSet", &set),
         4 => toggle_hold(scene, "ReplicaSet", &set),

@@ -94,7 +94,12 @@ fn generate(scene: &mut Scene) {
             let name = scene.pick(&["web-3", "web-7", "web-x"]);
             scene.create("Pod", name, template());
         }
-        34 => scene.patch_status(KIND, NAME, json!({"conditions": [{"type": "Checked", "status": "True"}]})),
+        34 => {
+            scene.patch_status(KIND, NAME, json!({"conditions": [{"type": "Checked", "status": "True"}]}));
+            // The next status drops it, and upstream writes more of these while it replaces a pod.
+            scene.then();
+            change_spec(scene, KIND, json!({"revisionHistoryLimit": 20 + scene.number}));
+        }
         _ => delete_set(scene, &set),
     }
 }

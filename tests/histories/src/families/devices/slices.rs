@@ -106,9 +106,12 @@ fn nic(scene: &mut Scene, number: usize, has_nodes: bool) -> Value {
     device
 }
 
+/// The label of a slice of a new generation, because generations are not observed.
+const RENEWED: &str = "renewed";
+
 /// With the profile [`PACKING`], kube-scheduler's scores also count the devices of outdated slices.
 pub(super) fn has_new_generation(scene: &mut Scene) -> bool {
-    scene.any(SLICE, |slice| slice["spec"]["pool"]["generation"] == 2).is_some()
+    scene.any(SLICE, |slice| slice["metadata"]["labels"][RENEWED].is_string()).is_some()
 }
 
 fn is_packed_next(pod: &Value) -> bool {
@@ -126,6 +129,7 @@ pub(super) fn change(scene: &mut Scene) {
             json!({"sharedCounters": [{"name": "card", "counters": counters}]})
         }
         Some(_) if scene.chance(25) && scene.any("Pod", is_packed_next).is_none() => {
+            scene.patch(SLICE, name_of(&slice), json!({"metadata": {"labels": {RENEWED: ""}}}));
             json!({"pool": {"generation": 2, "resourceSliceCount": 1}})
         }
         Some(first) => {
