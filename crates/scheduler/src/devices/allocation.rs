@@ -2,6 +2,7 @@
 //!
 //! Source: k8s.io/dynamic-resource-allocation `structured/internal/incubating/allocator_incubating.go`.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apimachinery::views::{View, ViewMut, corev1, resourcev1};
@@ -123,7 +124,7 @@ fn node_selector(chosen: &[&Chosen<'_>], node: &str) -> Option<Value> {
                     [(term.match_fields(), &mut fields), (term.match_expressions(), &mut expressions)]
                 {
                     for requirement in list.as_slice() {
-                        if !into.contains(requirement) {
+                        if !into.iter().any(|known| meaning(known) == meaning(requirement)) {
                             into.push(requirement.clone());
                         }
                     }
@@ -141,6 +142,12 @@ fn node_selector(chosen: &[&Chosen<'_>], node: &str) -> Option<Value> {
         view.match_expressions().push(expression);
     }
     (!term.is_null()).then(|| json!({"nodeSelectorTerms": [term]}))
+}
+
+/// The order of a requirement's values does not count.
+fn meaning(requirement: &Value) -> (&str, &str, BTreeSet<&str>) {
+    let requirement = corev1::NodeSelectorRequirement::of(requirement);
+    (requirement.key(), requirement.operator(), requirement.values().iter().collect())
 }
 
 fn only(node: &str) -> Value {
