@@ -1,4 +1,4 @@
-//! Volumes as pods name them: claims, and disks of old volume types.
+//! Volumes as pods name them: claims, disks of old volume types, and what a CSI driver counts of them.
 //!
 //! Not here: the claims and volumes themselves (storage.rs).
 

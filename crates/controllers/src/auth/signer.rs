@@ -1,7 +1,8 @@
-//! Signs certificates with the control plane's CA.
+//! Signs certificates with a CA.
 //!
-//! Invariants: a certificate never allows more than its request was approved for: no CA, usages as in `spec.usages`. Of
-//! the request's subject it has the attributes that upstream signs; so nobody can claim a user's UID, which is another.
+//! Invariants: a certificate never allows more than its request was approved for: no CA, usages as in `spec.usages`.
+//! The signer copies only those attributes of the request's subject that upstream copies. A user's UID is not among
+//! them, so a request cannot claim one.
 //! The key of the CA is never logged. Not here: approving requests (certificates.rs).
 
 use std::net::IpAddr;

@@ -9,7 +9,7 @@ use apimachinery::views::corev1::{EndpointPort, EndpointSubset};
 use reconciler::prelude::*;
 use serde_json::json;
 
-/// Of an Endpoints object, and of each subset that is mirrored.
+/// Of an Endpoints object.
 const ADDRESSES_MAX: usize = 1000;
 
 pub(super) struct Subset {
