@@ -14,7 +14,7 @@ use crate::step::{Action, EVERYTHING, Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "node", manager: &MANAGER, steps: STEPS + 3, generate };
 
-const MANAGER: Manager = Manager {
+pub(super) const MANAGER: Manager = Manager {
     name: "nodes",
     controllers: "nodelifecycle,taint-eviction-controller,podgc,garbagecollector",
     flags: &["--node-monitor-period=300ms", "--node-eviction-rate=1000"],
@@ -38,7 +38,7 @@ const LONG_WAIT_S: u64 = 27;
 const NODES: [&str; 3] = ["anchor", "a", "b"];
 
 /// Two loops add taints, in any order.
-pub(super) fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
+fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     if let Some(taints) = value.pointer_mut("/spec/taints").and_then(Value::as_array_mut) {
         taints.sort_by_key(|taint| format!("{} {}", taint["key"], taint["effect"]));
     }

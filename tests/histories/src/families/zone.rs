@@ -4,8 +4,8 @@
 
 use kubeclient::Value;
 
-use super::node::{blur, create, exclude, set_condition};
-use super::workloads::{self, name_of};
+use super::node::{self, create, exclude, set_condition};
+use super::workloads::name_of;
 use crate::family::{Family, Manager, Scene};
 
 pub(super) const FAMILY: Family = Family { name: "zone", manager: &MANAGER, steps: 30, generate };
@@ -22,12 +22,7 @@ const MANAGER: Manager = Manager {
         "--large-cluster-size-threshold=5",
     ],
     kinds: &["Node"],
-    setup: Vec::new,
-    blur,
-    quiet_ms: 1600,
-    our_quiet_ms: 1600,
-    restarts: &[],
-    ..workloads::MANAGER
+    ..node::MANAGER
 };
 
 fn generate(scene: &mut Scene) {
