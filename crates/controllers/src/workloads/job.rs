@@ -353,7 +353,7 @@ impl<'a> JobState<'a> {
             return;
         }
         // With a failure limit per index, each index has its own pause.
-        let pause_s = backoffs.until_s(self.job).saturating_sub(self.now.wall_s);
+        let pause_s = backoffs.until_s(self.job, &self.pods).saturating_sub(self.now.wall_s);
         if pause_s > 0 && spec.backoff_limit_per_index().is_none() {
             return plan.wake_in_s(pause_s);
         }

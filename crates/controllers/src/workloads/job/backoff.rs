@@ -3,14 +3,14 @@
 //! The failures of a job are kept in memory, as upstream does, because its failed pods may be gone. Those of an index
 //! are in the annotations of its last pod.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use apimachinery::views::batchv1::Job;
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
 use super::{attempt, counts, has_ended, has_failed, has_succeeded, is_tracked};
-use crate::workloads::pods;
+use crate::workloads::{pods, to_i64};
 
 /// Source: upstream `DefaultJobPodFailureBackOff`, `MaxJobPodFailureBackOff`.
 const PAUSE_S: i64 = 10;
@@ -18,70 +18,76 @@ const PAUSE_S_MAX: i64 = 600;
 
 /// By uid of the job.
 #[derive(Default)]
-pub(super) struct Backoffs(HashMap<String, Failures>);
+pub(super) struct Backoffs(HashMap<String, Record>);
+
+/// The ends that are final, because the job has counted them. Until then, the end of a pod may still change.
+#[derive(Default)]
+struct Record {
+    failures: Failures,
+    /// Uids of the pods in `failures` that still have their finalizer.
+    counted: HashSet<String>,
+}
 
 /// Those since the job's last success.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Failures {
     count: i64,
-    last_pod: String,
     last_ended_s: i64,
+}
+
+impl Failures {
+    /// With pods that the job counts at once. Only among these does the order of the ends matter.
+    fn with(self, ended: &[Pod<'_>]) -> Failures {
+        let ends = |succeeded: bool| {
+            ended.iter().filter(move |pod| has_succeeded(**pod) == succeeded).map(|pod| ended_s(*pod))
+        };
+        let success_s = ends(true).max();
+        let later: Vec<i64> = ends(false).filter(|end_s| Some(*end_s) > success_s).collect();
+        let before = if success_s.is_some() { Failures::default() } else { self };
+        Failures {
+            count: before.count + to_i64(later.len()),
+            last_ended_s: later.into_iter().max().unwrap_or(before.last_ended_s),
+        }
+    }
+}
+
+impl Record {
+    fn lacks(&self, job: Job<'_>, pod: Pod<'_>) -> bool {
+        is_tracked(pod)
+            && (has_succeeded(pod) || has_failed(job, pod))
+            && counts(job, pod)
+            && !self.counted.contains(pod.meta().uid())
+    }
 }
 
 impl Backoffs {
     pub(super) fn observe(&mut self, cache: &Cache, change: &Change<'_>) {
-        if let Some(job) = change.of::<Job>() {
-            if job.new.is_none_or(has_ended) {
-                self.0.remove(job.latest.meta().uid());
-            } else if job.old.is_none() {
-                // After a restart, its pods may have been listed first.
-                self.count_anew(cache, job.latest);
-            }
+        if let Some(job) = change.of::<Job>().filter(|job| job.new.is_none_or(has_ended)) {
+            self.0.remove(job.latest.meta().uid());
         }
-        let Some((old, pod)) = change.of::<Pod>().and_then(|pod| Some((pod.old, pod.new?))) else { return };
+        let released = change.of::<Pod>().filter(|pod| !pod.new.is_some_and(is_tracked));
+        let Some(pod) = released.and_then(|pod| pod.old).filter(|pod| is_tracked(*pod)) else { return };
         let Some(owner) = pod.meta().controller() else { return };
         let job = cache.get::<Job>(pod.meta().namespace(), owner.name);
         let Some(job) = job.filter(|job| job.meta().uid() == owner.uid && !has_ended(*job)) else { return };
-        if old.is_some_and(|old| is_tracked(old) && (has_succeeded(old) || has_failed(job, old))) {
-            return;
+        let record = self.0.entry(owner.uid.to_owned()).or_default();
+        if record.lacks(job, pod) {
+            // It is the first to lose its finalizer of the pods that the job has counted at once.
+            let others = cache.dependents(job.meta()).filter(|other| record.lacks(job, *other));
+            let ended: Vec<Pod<'_>> = others.chain([pod]).collect();
+            record.failures = record.failures.with(&ended);
+            record.counted.extend(ended.iter().map(|pod| pod.meta().uid().to_owned()));
         }
-        if has_succeeded(pod) && is_tracked(pod) && counts(job, pod) && self.0.contains_key(owner.uid) {
-            // A success that is reported late does not end the pause of a later failure that still waits to be counted.
-            self.count_anew(cache, job);
-        } else {
-            self.count(cache, job, pod);
-        }
-    }
-
-    /// Counts the pods that the job still tracks, in the order of their ends.
-    fn count_anew(&mut self, cache: &Cache, job: Job<'_>) {
-        self.0.remove(job.meta().uid());
-        let mut pods: Vec<Pod<'_>> = cache.dependents(job.meta()).filter(|pod| is_tracked(*pod)).collect();
-        pods.sort_by_cached_key(|pod| (ended_s(*pod), has_succeeded(*pod)));
-        pods.into_iter().for_each(|pod| self.count(cache, job, pod));
-    }
-
-    fn count(&mut self, cache: &Cache, job: Job<'_>, pod: Pod<'_>) {
-        if !is_tracked(pod) || !counts(job, pod) {
-            return;
-        }
-        if has_succeeded(pod) {
-            self.0.remove(job.meta().uid());
-        } else if has_failed(job, pod) {
-            let known = self.0.entry(job.meta().uid().to_owned()).or_default();
-            known.count += 1;
-            // Of the failures that the job counts at once, the pause follows the latest.
-            let is_together =
-                cache.get::<Pod>(pod.meta().namespace(), &known.last_pod).is_some_and(is_tracked);
-            if !is_together || ended_s(pod) >= known.last_ended_s {
-                (known.last_pod, known.last_ended_s) = (pod.meta().name().to_owned(), ended_s(pod));
-            }
-        }
+        record.counted.remove(pod.meta().uid());
     }
 
     /// The time before which the job creates no pod.
-    pub(super) fn until_s(&self, job: Job<'_>) -> i64 {
-        self.0.get(job.meta().uid()).map_or(0, |known| known.last_ended_s + pause_s(known.count))
+    pub(super) fn until_s(&self, job: Job<'_>, pods: &[Pod<'_>]) -> i64 {
+        let empty = Record::default();
+        let record = self.0.get(job.meta().uid()).unwrap_or(&empty);
+        let ended: Vec<Pod<'_>> = pods.iter().copied().filter(|pod| record.lacks(job, *pod)).collect();
+        let failures = record.failures.with(&ended);
+        if failures.count == 0 { 0 } else { failures.last_ended_s + pause_s(failures.count) }
     }
 }
 
