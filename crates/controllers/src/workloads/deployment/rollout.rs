@@ -67,9 +67,9 @@ fn grown(rollout: &Rollout<'_>, size: i64) -> i64 {
     if super::is_recreated(rollout.deployment) {
         return rollout.replicas;
     }
-    // The pods of a set that was reduced still exist for a moment.
+    // The pods of an old set that was reduced still exist for a moment.
     let pods_of = |set| self::size(set).max(if is_observed(set) { 0 } else { set.status().replicas() });
-    let pods = rollout.sets().map(pods_of).sum::<i64>();
+    let pods = size + rollout.old.iter().copied().map(pods_of).sum::<i64>();
     let room = rollout.replicas + rollout.surge_max - pods;
     if room <= 0 { size } else { size + room.min(rollout.replicas - size) }
 }
