@@ -191,8 +191,9 @@ fn disturb_revision(scene: &mut Scene) {
             // As from a backup. Upstream compares the data byte by byte, and has written it with sorted keys.
             let mut data = revision["data"].clone();
             data.sort_all_objects();
-            let copy =
-                json!({"metadata": {"labels": {"app": NAME}}, "data": data, "revision": 100 + scene.number});
+            // Of two with the same number, which counting up from an earlier copy would give, upstream keeps any.
+            let number = 100 * scene.number;
+            let copy = json!({"metadata": {"labels": {"app": NAME}}, "data": data, "revision": number});
             scene.create(REVISION, &format!("copy-{}", scene.number), copy);
         }
     }

@@ -151,4 +151,8 @@ fn disturb_set(scene: &mut Scene) {
             scene.send([Request::new(Verb::MergePatch, "ReplicaSet", name_of(&set), scale).to("scale")]);
         }
     }
+    // Upstream does not watch a set whose adoption was refused.
+    if is_refusing(scene) && set["metadata"]["ownerReferences"].is_null() {
+        then_poke(scene);
+    }
 }

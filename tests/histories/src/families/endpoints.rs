@@ -68,6 +68,10 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
     {
         return None;
     }
+    // Upstream sees that only for a moment, while it lists the nodes after a start.
+    if key.contains("Nodes only ready in one zone") {
+        return None;
+    }
     // The API server deletes the Endpoints with their Service. Upstream creates them again if it sees that first.
     for name in [NAME, REFUSED] {
         if key == format!("Endpoints/{name} removed") {

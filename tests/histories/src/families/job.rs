@@ -182,7 +182,13 @@ fn disturb(scene: &mut Scene) {
 fn add_stray(scene: &mut Scene, spec: &Value) {
     let mut pod = spec["template"].clone();
     pod["metadata"]["annotations"] = json!({INDEX: scene.pick(&["0", "1", "9", "none"])});
-    add_stray_pod(scene, pod);
+    pod["metadata"]["name"] = json!(format!("stray-{}", scene.number));
+    add_stray_pod(scene, pod.clone());
+    // If its deletion is refused, it would be the better pod of its index between a binding and its status.
+    if is_refusing(scene) {
+        scene.then();
+        scene.send(kubelet::set_fate(&pod, Fate::Unbound));
+    }
 }
 
 /// It is adopted only after it has succeeded, so the Job may get more completions than it wants.
