@@ -3,7 +3,7 @@
 # Needs Go; a minute and a half of one processor, less when its modules are there already.
 set -euo pipefail
 version=$1 program=$(realpath -m "$2")
-if [ -x "$program" ] && "$program" --version | grep -qx "etcd Version: $version"; then exit 0; fi
+if [ -x "$program" ] && "$program" --version | grep -x "etcd Version: $version" >/dev/null; then exit 0; fi
 module=$(mktemp -d "${TMPDIR:-/tmp}/etcd-$version.XXXXXX")
 trap 'rm -rf "$module"' EXIT
 cd "$module"
@@ -22,4 +22,4 @@ GO
 go get "go.etcd.io/etcd/server/v3@v$version"
 go mod tidy
 go build -trimpath -o "$program" .
-"$program" --version | head -1
+"$program" --version | sed -n 1p
