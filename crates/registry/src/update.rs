@@ -276,7 +276,10 @@ impl Registry {
         if custom {
             new = conversion::to_stored(self.cacher().webhooks(), resource, new).await?;
         }
-        if same_content(&new, old.value()) {
+        // Writing every object again, unchanged, is how administrators and migrations move to a new key.
+        if same_content(&new, old.value())
+            && !Box::pin(self.storage.is_stale(&self.storage.key(stored, &write.item(name)))).await?
+        {
             return Ok((Next::Unchanged, Vec::new()));
         }
         if rest::should_delete_during_update(stored, &new) {

@@ -104,6 +104,28 @@ impl Encryption {
         Ok(decrypted.unwrap_or(value))
     }
 
+    /// Whether the configuration has more than one way to read the value of `key`.
+    pub(crate) fn may_be_stale(&self, key: &str) -> bool {
+        let rules = self.rules.get();
+        match self.rule(&rules, key).map_or(&[][..], |rule| &rule.providers) {
+            [] | [Provider::Identity] => false,
+            [Provider::Keys(keys)] => keys.has_several(),
+            _ => true,
+        }
+    }
+
+    /// Whether `encrypt` would use another provider or key than a stored value has.
+    pub(crate) async fn is_stale(&self, key: &str, value: &[u8]) -> Result<bool, TransformError> {
+        let rules = self.rules.get();
+        let is_current = match self.rule(&rules, key).and_then(|rule| rule.providers.first()) {
+            None | Some(Provider::Identity) => !value.starts_with(ENCRYPTED),
+            Some(Provider::Keys(keys)) => keys.is_current(key, value),
+            Some(Provider::Kms(kms)) => (kms.is_current(value).await)
+                .map_err(|error| TransformError { key: key.to_owned(), source: error.into() })?,
+        };
+        Ok(!is_current)
+    }
+
     /// Like `decrypt`, with a limit. After a KMS plugin has exceeded the limit once, values that need it fail at once
     /// until `recovered` is called; all others are still decrypted.
     pub(crate) async fn decrypt_within(

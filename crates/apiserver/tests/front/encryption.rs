@@ -1,5 +1,7 @@
 //! Members with encrypted storage while the keys are changed.
 
+use std::path::Path;
+
 use apiserver::Config;
 use http::Request;
 use http_body_util::BodyExt;
@@ -14,19 +16,20 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const OLD: &str = "{name: old, secret: MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=}";
 const NEW: &str = "{name: new, secret: YWJjZGVmZ2hpamFiY2RlZmdoaWphYmNkZWZnaGlqYWI=}";
 
+async fn start(etcd: &FakeEtcd, path: &Path, keys: &str) -> Member {
+    let providers = format!("[{{aescbc: {{keys: [{keys}]}}}}]");
+    let text = format!(
+        "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
+         resources: [{{resources: [secrets], providers: {providers}}}]"
+    );
+    std::fs::write(path, text).unwrap();
+    Member::start_with(etcd, Config { encryption_file: Some(path.to_owned()), ..Config::default() }).await
+}
+
 #[tokio::test]
 async fn an_object_encrypted_with_a_key_that_is_not_known_yet_is_not_taken_for_deleted() {
     let (etcd, directory) = (FakeEtcd::new(), tempfile::tempdir().unwrap());
-    let start = async |name: &str, keys: &str| {
-        let path = directory.path().join(name);
-        let providers = format!("[{{aescbc: {{keys: [{keys}]}}}}]");
-        let text = format!(
-            "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
-             resources: [{{resources: [secrets], providers: {providers}}}]"
-        );
-        std::fs::write(&path, text).unwrap();
-        Member::start_with(&etcd, Config { encryption_file: Some(path), ..Config::default() }).await
-    };
+    let start = async |name: &str, keys: &str| start(&etcd, &directory.path().join(name), keys).await;
     let behind = start("behind", OLD).await;
     let ahead = start("ahead", &format!("{NEW}, {OLD}")).await;
     let create = async |name: &str| {
@@ -56,4 +59,27 @@ async fn an_object_encrypted_with_a_key_that_is_not_known_yet_is_not_taken_for_d
         assert!(refused.message().contains("unable to transform key"), "{}", refused.message());
         assert_eq!(ahead.get(&root(), &path).await.code, 200);
     }
+}
+
+#[tokio::test]
+async fn an_update_that_changes_nothing_moves_an_object_to_the_first_key_once() {
+    let (etcd, directory) = (FakeEtcd::new(), tempfile::tempdir().unwrap());
+    let start = async |name: &str, keys: &str| start(&etcd, &directory.path().join(name), keys).await;
+    let (path, secret) =
+        (format!("{SECRETS}/a"), json!({"metadata": {"name": "a"}, "stringData": {"key": "1"}}));
+    let created = start("before", OLD).await.post(&root(), SECRETS, &secret).await.body;
+
+    let rotating = start("rotating", &format!("{NEW}, {OLD}")).await;
+    let replace = async |object: &Value| {
+        let request = Request::put(&path).header("content-type", "application/json");
+        let replaced = rotating.send(&root(), request.body(body(object.to_string())).unwrap()).await;
+        assert_eq!(replaced.code, 200, "{}", replaced.body);
+        replaced.body
+    };
+    let moved = replace(&created).await;
+    assert_ne!(moved["metadata"]["resourceVersion"], created["metadata"]["resourceVersion"]);
+    assert_eq!(replace(&moved).await, moved);
+
+    let read = start("after", NEW).await.get(&root(), &path).await;
+    assert_eq!((read.code, &read.body["data"]), (200, &created["data"]));
 }

@@ -95,6 +95,18 @@ impl Keys {
         Ok([self.cipher.prefix().as_bytes(), first.name.as_bytes(), b":", &encrypted].concat())
     }
 
+    pub(super) fn has_several(&self) -> bool {
+        self.keys.len() > 1
+    }
+
+    /// Whether the first key has encrypted the value. Its name does not prove that: other keys may have the same.
+    pub(super) fn is_current(&self, key: &str, value: &[u8]) -> bool {
+        self.keys.first().is_some_and(|first| {
+            let encrypted = value.strip_prefix(format!("{}{}:", self.cipher.prefix(), first.name).as_bytes());
+            encrypted.is_some_and(|encrypted| self.cipher.decrypt(&first.secret, key, encrypted).is_ok())
+        })
+    }
+
     /// `None`: the value was encrypted with another cipher.
     pub(super) fn decrypt(&self, key: &str, value: &[u8]) -> Option<Result<Vec<u8>, CipherError>> {
         let rest = value.strip_prefix(self.cipher.prefix().as_bytes())?;

@@ -160,6 +160,13 @@ impl Kms {
         Ok([self.prefix.as_bytes(), &envelope.encode_to_vec()].concat())
     }
 
+    /// Whether the value is encrypted with the key that the plugin has now.
+    pub(super) async fn is_current(&self, value: &[u8]) -> Result<bool, KmsError> {
+        let Some(encrypted) = value.strip_prefix(self.prefix.as_bytes()) else { return Ok(false) };
+        let (stored, current) = (Envelope::decode(encrypted)?, self.current().await?.envelope);
+        Ok(stored.key_id == current.key_id && stored.seed_type == current.seed_type)
+    }
+
     /// `None`: the value belongs to another provider.
     pub(super) async fn decrypt(&self, key: &str, value: &[u8]) -> Option<Result<Vec<u8>, KmsError>> {
         let encrypted = value.strip_prefix(self.prefix.as_bytes())?;

@@ -141,3 +141,26 @@ fn mistakes_are_named_in_upstreams_words_and_without_secrets() {
         assert!(why.contains(expected), "{resources}: {why}");
     }
 }
+
+#[tokio::test]
+async fn a_value_is_stale_unless_the_first_key_of_the_first_provider_has_written_it() {
+    let keys = |cipher: &str, name: &str, secret: &str| {
+        format!("{{{cipher}: {{keys: [{{name: {name}, secret: {secret}}}]}}}}")
+    };
+    let providers = [
+        "{identity: {}}".to_owned(),
+        keys("aesgcm", "k", ONE),
+        keys("aesgcm", "k", TWO),
+        keys("aesgcm", "other", ONE),
+        keys("secretbox", "k", ONE),
+    ];
+    for writer in &providers {
+        let stored = one(writer).encrypt(SECRET, Bytes::from_static(b"{}")).await.unwrap();
+        assert!(!one(writer).may_be_stale(SECRET));
+        for first in &providers {
+            let both = one(&format!("{first}, {writer}"));
+            assert!(both.may_be_stale(SECRET));
+            assert_eq!(both.is_stale(SECRET, &stored).await.unwrap(), first != writer, "{first} {writer}");
+        }
+    }
+}

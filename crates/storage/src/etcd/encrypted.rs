@@ -52,6 +52,15 @@ impl Storage {
         }
     }
 
+    /// Whether a write would encrypt the value of `key` with another provider or key than it has now.
+    pub async fn is_stale(&self, key: &str) -> Result<bool, ReadError> {
+        let encryption = self.encryption.as_ref().filter(|encryption| encryption.may_be_stale(key));
+        let Some(encryption) = encryption else { return Ok(false) };
+        let request = pb::RangeRequest { key: Bytes::from(key.to_owned()), limit: 1, ..Default::default() };
+        let Some((_, stored)) = self.of(key).range(request).await?.rows.pop() else { return Ok(false) };
+        Ok(encryption.is_stale(key, &stored.value).await.map_err(undecryptable)?)
+    }
+
     /// Decrypts a page, if all its values can be decrypted.
     pub(super) async fn decrypt_page(&self, page: Page) -> Result<Page, ReadError> {
         if self.encryption.is_none() {

@@ -112,6 +112,19 @@ async fn a_new_key_gets_a_new_seed_and_an_unreachable_plugin_is_named() {
     assert!(why.starts_with("kmsv2 Provider b is not healthy, error: "), "{why}");
 }
 
+#[tokio::test]
+async fn a_value_is_current_until_the_plugin_has_another_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("kms");
+    let plugin = serve(UnixListener::bind(&path).unwrap());
+    let open = || Kms::new("a", &format!("unix://{}", path.display()), Duration::from_secs(10)).unwrap();
+    let encrypted = open().encrypt("/registry/a", b"x").await.unwrap();
+    assert!(open().is_current(&encrypted).await.unwrap(), "each server has its own seed");
+    assert!(!open().is_current(b"{}").await.unwrap());
+    plugin.key.store(2, Ordering::SeqCst);
+    assert!(!open().is_current(&encrypted).await.unwrap());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_plugin_that_hangs_delays_only_what_needs_it_and_only_once() {
     let directory = tempfile::tempdir().unwrap();
