@@ -51,6 +51,12 @@ impl Release {
     }
 }
 
+impl Default for Release {
+    fn default() -> Release {
+        Release::DEFAULT
+    }
+}
+
 /// As in upstream's flags: `1.34`, `v1.34`, `1.34.0` or `kube=1.34`.
 impl FromStr for Release {
     type Err = ReleaseError;

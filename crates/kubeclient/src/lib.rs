@@ -17,6 +17,7 @@ mod informer;
 mod kubeconfig;
 mod leader;
 mod object_text;
+mod release;
 mod service_accounts;
 mod transport;
 mod watch;
