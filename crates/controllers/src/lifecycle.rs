@@ -3,3 +3,4 @@
 pub(crate) mod garbage_collector;
 pub(crate) mod namespace;
 pub(crate) mod resource_quota;
+pub(crate) mod storage_version_migrator;

@@ -6,7 +6,9 @@
 
 pub mod migration;
 mod node_affinity;
+mod taint_rules;
 mod taints;
 
 pub use node_affinity::{NodeSelector, PreferredTerm};
+pub use taint_rules::rule_selects;
 pub use taints::{Taint, Toleration, tolerated_by_daemons, tolerates};

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use apimachinery::Value;
 use apimachinery::meta::{self, Meta};
 use apimachinery::selector::{LabelSelector, Operator};
+use apimachinery::version::Release;
 use apimachinery::views::View;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use apimachinery::views::discoveryv1::EndpointSlice;
@@ -43,6 +44,8 @@ pub struct Cache {
     stores: Vec<Store>,
     /// The result of API discovery. It stays empty unless a controller watches all resources.
     pub served: Arc<Served>,
+    /// That of the API server. Where releases of kube-controller-manager differ, the controllers follow this one.
+    pub release: Release,
 }
 
 #[derive(Debug, Default)]
@@ -94,7 +97,8 @@ pub enum PendingWrite {
 
 impl Default for Cache {
     fn default() -> Cache {
-        Cache { stores: (0..kinds::COUNT).map(|_| Store::default()).collect(), served: Arc::default() }
+        let stores = (0..kinds::COUNT).map(|_| Store::default()).collect();
+        Cache { stores, served: Arc::default(), release: Release::DEFAULT }
     }
 }
 

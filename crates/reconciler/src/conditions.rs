@@ -6,7 +6,7 @@ use apimachinery::Value;
 use apimachinery::views::metav1::{Condition, ConditionMut};
 use apimachinery::views::{
     List, View, ViewMut, appsv1, autoscalingv2, batchv1, certificatesv1, corev1, metav1, networkingv1,
-    policyv1,
+    policyv1, resourcev1, storagemigrationv1,
 };
 use serde_json::json;
 
@@ -57,6 +57,9 @@ has_conditions! {
     certificatesv1::CertificateSigningRequest: certificatesv1::CertificateSigningRequestCondition,
     networkingv1::ServiceCIDR: metav1::Condition,
     policyv1::PodDisruptionBudget: metav1::Condition,
+    resourcev1::DeviceTaintRule: metav1::Condition,
+    storagemigrationv1::StorageVersionMigration: metav1::Condition,
+    corev1::PersistentVolumeClaim: corev1::PersistentVolumeClaimCondition,
 }
 
 /// A condition with the current time.

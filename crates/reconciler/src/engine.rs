@@ -55,9 +55,24 @@ pub fn run(
     controllers: Vec<(Box<dyn Controller>, Access)>,
     term: Term,
 ) -> BoxFuture<'static, Handover> {
+    Box::pin(run_unboxed(client, controllers, term))
+}
+
+async fn run_unboxed(
+    client: Client,
+    controllers: Vec<(Box<dyn Controller>, Access)>,
+    term: Term,
+) -> Handover {
+    let Some(release) = term.ended().run_until_cancelled(client.wait_for_release()).await else {
+        return Handover::ReleaseLease;
+    };
     let (controllers, accesses): (Vec<_>, Vec<_>) = controllers.into_iter().unzip();
-    let kinds: BTreeSet<Kind> =
-        controllers.iter().flat_map(|controller| controller.watches()).copied().collect();
+    let watched = controllers.iter().flat_map(|controller| controller.watches());
+    let (kinds, unserved): (BTreeSet<Kind>, BTreeSet<Kind>) =
+        watched.partition(|kind| kind.row().since <= Some(release));
+    let mut cache = Cache::default();
+    cache.release = release;
+    unserved.into_iter().for_each(|kind| cache.set_synced(kind));
     let all_resources = controllers.iter().any(|controller| controller.watches_all_resources());
     let informers = Informers::new(client, &kinds, all_resources, term.ended().clone());
     let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
@@ -66,14 +81,14 @@ pub fn run(
         queue: Queue::new(controllers.len()),
         executors: accesses.into_iter().map(executor).collect(),
         controllers,
-        cache: Cache::default(),
+        cache,
         term,
         failures: FailureLog::default(),
         running: JoinSet::new(),
         started: Instant::now(),
         trees_dropped: Instant::now(),
     };
-    Box::pin(engine.run(informers))
+    engine.run(informers).await
 }
 
 struct Engine {

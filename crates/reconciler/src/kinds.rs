@@ -1,5 +1,7 @@
 //! The kinds that controllers read and write, and how much of them is kept in memory.
 
+use apimachinery::kinds::Catalog;
+use apimachinery::version::Release;
 use kubeclient::{Api, ApiResource, Client};
 
 /// Declared in the order of `ROWS`.
@@ -42,6 +44,10 @@ pub enum Kind {
     ResourceClaimTemplate,
     ResourceSlice,
     SimulatedPods,
+    DeviceTaintRule,
+    ClusterTrustBundle,
+    PodCertificateRequest,
+    StorageVersionMigration,
 }
 
 /// The part of each object that is kept in memory.
@@ -62,10 +68,12 @@ pub(crate) struct Row {
     plural: &'static str,
     namespaced: bool,
     pub(crate) content: Content,
+    /// Older servers lack the kind, so it is not watched there.
+    pub(crate) since: Option<Release>,
 }
 
 const fn row(kind: Kind, group: &'static str, name: &'static str, plural: &'static str) -> Row {
-    Row { kind, group, version: "v1", name, plural, namespaced: true, content: Content::Full }
+    Row { kind, group, version: "v1", name, plural, namespaced: true, content: Content::Full, since: None }
 }
 
 const fn cluster_scoped(row: Row) -> Row {
@@ -74,6 +82,10 @@ const fn cluster_scoped(row: Row) -> Row {
 
 const fn only(row: Row, content: Content) -> Row {
     Row { content, ..row }
+}
+
+const fn since(minor: u32, row: Row) -> Row {
+    Row { since: Some(Release(minor)), ..row }
 }
 
 const ROWS: &[Row] = &[
@@ -150,6 +162,43 @@ const ROWS: &[Row] = &[
         row(Kind::SimulatedPods, "", "ConfigMap", "configmaps"),
         Content::Selected("metadata.name=simulated-pods"),
     ),
+    since(
+        37,
+        cluster_scoped(row(Kind::DeviceTaintRule, "resource.k8s.io", "DeviceTaintRule", "devicetaintrules")),
+    ),
+    since(
+        37,
+        only(
+            cluster_scoped(row(
+                Kind::ClusterTrustBundle,
+                "certificates.k8s.io",
+                "ClusterTrustBundle",
+                "clustertrustbundles",
+            )),
+            Content::Selected("spec.signerName=kubernetes.io/kube-apiserver-serving"),
+        ),
+    ),
+    since(
+        37,
+        only(
+            row(
+                Kind::PodCertificateRequest,
+                "certificates.k8s.io",
+                "PodCertificateRequest",
+                "podcertificaterequests",
+            ),
+            Content::Metadata,
+        ),
+    ),
+    since(
+        37,
+        cluster_scoped(row(
+            Kind::StorageVersionMigration,
+            "storagemigration.k8s.io",
+            "StorageVersionMigration",
+            "storageversionmigrations",
+        )),
+    ),
 ];
 
 /// Number of kinds.
@@ -168,7 +217,8 @@ impl Kind {
     /// The name in the table of kinds: `core.v1.Pod`.
     pub fn type_name(self) -> Option<&'static str> {
         let row = self.row();
-        Some(apimachinery::kinds::find(row.group, row.version, row.plural)?.type_name)
+        let catalog = Catalog::of(row.since.unwrap_or(Release::DEFAULT));
+        Some(catalog.find(row.group, row.version, row.plural)?.type_name)
     }
 
     pub fn api_version(self) -> String {
@@ -219,7 +269,9 @@ mod tests {
     fn rows_stand_in_the_order_of_the_kinds() {
         for (index, row) in ROWS.iter().enumerate() {
             assert_eq!(row.kind as usize, index, "{:?}", row.kind);
-            let served = apimachinery::kinds::find(row.group, row.version, row.plural).expect(row.plural);
+            let served = Catalog::of(row.since.unwrap_or(Release::DEFAULT))
+                .find(row.group, row.version, row.plural)
+                .expect(row.plural);
             assert_eq!((&*served.kind, served.namespaced), (row.name, row.namespaced));
         }
         assert_eq!(Kind::find("apps/v1", "ReplicaSet"), Some(Kind::ReplicaSet));

@@ -8,7 +8,7 @@ use apimachinery::meta::{self, Meta};
 use apimachinery::views::metav1::{ObjectMeta, ObjectMetaMut};
 use apimachinery::views::{
     View, ViewMut, appsv1, autoscalingv2, batchv1, certificatesv1, coordinationv1, corev1, discoveryv1,
-    networkingv1, policyv1, rbacv1, resourcev1, storagev1,
+    networkingv1, policyv1, rbacv1, resourcev1, storagemigrationv1, storagev1,
 };
 use apimachinery::{Value, schema};
 use serde_json::json;
@@ -172,6 +172,10 @@ objects! {
     resourcev1::ResourceClaim,
     resourcev1::ResourceClaimTemplate,
     resourcev1::ResourceSlice,
+    resourcev1::DeviceTaintRule: DeviceTaintRuleStatus,
+    certificatesv1::ClusterTrustBundle,
+    certificatesv1::PodCertificateRequest,
+    storagemigrationv1::StorageVersionMigration: StorageVersionMigrationStatus,
     storagev1::StorageClass,
     storagev1::CSIDriver,
     storagev1::VolumeAttachment,

@@ -22,14 +22,16 @@ pub(crate) fn evict(
     now: Now,
     event: impl Fn(Pod<'_>) -> Action,
 ) -> Vec<Action> {
-    let is_marked = |pod: &Pod<'_>| {
-        pod.condition(DISRUPTION_TARGET)
-            .is_some_and(|known| known.status() == "True" && known.reason() == cause.reason)
-    };
-    let open = || pods.iter().copied().filter(|pod| !pod.is_terminating() || !is_marked(pod));
-    let marks =
-        open().filter(|pod| !is_marked(pod)).map(|pod| Action::status(Kind::Pod, disrupted(pod, cause, now)));
+    let open = || pods.iter().copied().filter(|pod| !pod.is_terminating() || !is_marked(*pod, cause));
+    let marks = open()
+        .filter(|pod| !is_marked(*pod, cause))
+        .map(|pod| Action::status(Kind::Pod, disrupted(pod, cause, now)));
     open().map(event).chain(marks).chain(open().map(Action::delete)).collect()
+}
+
+pub(crate) fn is_marked(pod: Pod<'_>, cause: &Cause) -> bool {
+    pod.condition(DISRUPTION_TARGET)
+        .is_some_and(|known| known.status() == "True" && known.reason() == cause.reason)
 }
 
 /// The pod with the condition `DisruptionTarget`.

@@ -9,6 +9,7 @@ mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::version::Release;
 use apimachinery::views::coordinationv1::Lease;
 use apimachinery::views::corev1::{Node, NodeConditionMut, NodeMut, Pod, PodMut, Taint};
 use apimachinery::{Value, meta};
@@ -95,6 +96,10 @@ impl Controller for NodeLifecycleController {
         let Some(node) = context.cache.get::<Node>("", &key.name) else { return plan };
         match self.grace_left_ms(context, node) {
             Some(0) if node.condition("Ready").is_none_or(|ready| ready.status() != "Unknown") => {
+                // The watch may have fallen behind. Only from 1.37 on does the controller's role allow the check.
+                if context.cache.release >= Release(37) {
+                    plan.push(confirm_lease(context.cache, &key.name));
+                }
                 plan.push(Action::status(Kind::Node, silent(node, context.now)));
                 let text = format!("Node {} status is now: NodeNotReady", key.name);
                 plan.actions.extend(node.is_true("Ready").then(|| Action::event(node, "NodeNotReady", text)));
@@ -183,6 +188,15 @@ impl NodeLifecycleController {
             None => self.tuning.node_startup_grace_period,
         };
         Some((since_ms + u64::try_from(grace.as_millis()).ok()?).saturating_sub(context.now.ms))
+    }
+}
+
+fn confirm_lease(cache: &Cache, node: &str) -> Action {
+    match cache.get::<Lease>(LEASES, node) {
+        Some(lease) => Action::confirm_unchanged(lease),
+        None => {
+            Action::Confirm { kind: Kind::Lease, key: Key::new(LEASES, node), expected: Precondition::Absent }
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use apimachinery::Value;
+use apimachinery::version::Release;
 use apimachinery::views::corev1::{Node, NodeMut, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use apimachinery::views::storagev1::{CSIDriver, VolumeAttachment};
 use parking_lot::Mutex;
@@ -349,19 +350,22 @@ fn multi_attach_errors(cache: &Cache, need: &Need<'_>, other: VolumeAttachment<'
         .remove(other.meta().name())
         .map(|need| need.pods)
         .unwrap_or_default();
+    let (title, consequence) = match cache.release >= Release(37) {
+        true => ("Waiting for detach", ", waiting on detach before it can be attached to another node"),
+        false => ("Multi-Attach error", " and can't be attached to another"),
+    };
     let warning = |pod: &Pod<'_>| {
         let near = users.iter().filter(|user| user.meta().namespace() == pod.meta().namespace());
         let near: Vec<&str> = near.map(|user| user.meta().name()).collect();
         let why = match (near.join(", "), users.len() - near.len()) {
             _ if users.is_empty() => {
-                "exclusively attached to one node and can't be attached to another".to_owned()
+                format!("exclusively attached to one node{consequence}")
             }
             (_, far) if near.is_empty() => format!("used by {far} pod(s) in different namespaces"),
             (names, 0) => format!("used by pod(s) {names}"),
             (names, far) => format!("used by pod(s) {names} and {far} pod(s) in different namespaces"),
         };
-        let text =
-            format!("Multi-Attach error for volume {:?} Volume is already {why}", need.volume.meta().name());
+        let text = format!("{title} for volume {:?} Volume is already {why}", need.volume.meta().name());
         Action::warning(*pod, "FailedAttachVolume", text)
     };
     need.pods.iter().map(warning).collect()

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
+use apimachinery::version::Release;
 use apimachinery::views::autoscalingv1::{Scale, ScaleMut};
 use apimachinery::views::autoscalingv2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatusMut};
 use apimachinery::views::corev1::Pod;
@@ -36,6 +37,8 @@ use crate::tuning::AutoscalerTuning;
 const SERVED_MS: u64 = 1000;
 
 const CONFLICTS_MAX: usize = 5;
+const SCALED_TO_ZERO: &str = "ScaledToZero";
+const BELOW_MIN: &str = "Current number of replicas below Spec.MinReplicas";
 
 pub(crate) struct HorizontalController {
     tuning: AutoscalerTuning,
@@ -100,6 +103,7 @@ fn plan(tuning: AutoscalerTuning, histories: &ScalingHistories, context: &Contex
         selector,
         served: cache.served.clone(),
         histories: histories.clone(),
+        release: cache.release,
         now: context.now,
         events: Vec::new(),
     };
@@ -120,6 +124,7 @@ struct Evaluation {
     pods: Vec<Arc<Value>>,
     served: Arc<Served>,
     histories: ScalingHistories,
+    release: Release,
     now: Now,
     /// The conditions for the status.
     conditions: Vec<Value>,
@@ -152,6 +157,15 @@ impl Evaluation {
     fn set(&mut self, kind: &str, status: &str, reason: &str, message: &str) {
         let condition = conditions::condition(kind, status, reason, message, self.now);
         conditions::set(&mut self.conditions, condition);
+    }
+
+    fn set_scaled_to_zero(&mut self, is_zero: bool) {
+        let (status, reason, verb) = if is_zero {
+            ("True", SCALED_TO_ZERO, "scaled")
+        } else {
+            ("False", "NotScaledToZero", "did not scale")
+        };
+        self.set(SCALED_TO_ZERO, status, reason, &format!("the HPA controller {verb} the workload to zero"));
     }
 
     fn event(&mut self, kind: EventType, reason: &str, text: String) {
@@ -234,18 +248,27 @@ impl Evaluation {
         };
         let message = "the HPA controller was able to get the target's current scale";
         self.set("AbleToScale", "True", "SucceededGetScale", message);
+        if self.release >= Release(37) {
+            status.observed_generation().set(scaler.meta().generation());
+        }
         let current = Scale::of(&scale).spec().replicas();
         self.histories.edit(&self.key, |history| history.begin(self.now.ms, current));
         let min = scaler.spec().min_replicas().unwrap_or(1);
         let max = scaler.spec().max_replicas();
         let (mut wanted, mut why, mut current_metrics) = (current, String::new(), Vec::new());
-        if current == 0 && min != 0 {
+        let tracks_zero = self.release >= Release(37);
+        // A target that a user has scaled to zero stays there.
+        let leaves_zero = match tracks_zero {
+            true => scaler.is_true(SCALED_TO_ZERO) && (min != 0 || has_metrics_without_pods(scaler)),
+            false => min == 0,
+        };
+        if current == 0 && !leaves_zero {
             let message = "scaling is disabled since the replica count of the target is zero";
             self.set("ScalingActive", "False", "ScalingDisabled", message);
         } else if current > max {
             (wanted, why) = (max, "Current number of replicas above Spec.MaxReplicas".to_owned());
-        } else if current < min {
-            (wanted, why) = (min, "Current number of replicas below Spec.MinReplicas".to_owned());
+        } else if current < min && current > 0 {
+            (wanted, why) = (min, BELOW_MIN.to_owned());
         } else {
             match self.recommend(client, scaler, Scale::of(&scale), &mut current_metrics).await {
                 Ok(recommendation) => {
@@ -255,10 +278,11 @@ impl Evaluation {
                     });
                     self.set("AbleToScale", "True", step.able.0, step.able.1);
                     self.set("ScalingLimited", step.limited.0, step.limited.1, step.limited.2);
-                    wanted = step.size;
+                    wanted = if current == 0 { step.size.max(min) } else { step.size };
                     why = match recommendation.replicas.cmp(&current) {
                         Ordering::Greater => format!("{} above target", recommendation.metric),
                         Ordering::Less => "All metrics below target".to_owned(),
+                        Ordering::Equal if current == 0 => BELOW_MIN.to_owned(),
                         Ordering::Equal => String::new(),
                     };
                 }
@@ -289,6 +313,9 @@ impl Evaluation {
                 if scaler.spec().behavior().is_set() {
                     self.histories
                         .edit(&self.key, |history| history.record_change(self.now.ms, wanted - current));
+                }
+                if tracks_zero {
+                    self.set_scaled_to_zero(wanted == 0 && has_metrics_without_pods(scaler));
                 }
                 status.last_scale_time().set(self.now.text());
             }
@@ -331,8 +358,11 @@ impl Evaluation {
         let others = others.filter(|(_, other)| pods.iter().any(|pod| other.matches_object(pod.json())));
         let others: Vec<String> = others.map(|(key, _)| format!("{}/{}", key.namespace, key.name)).collect();
         if others.len() > 1 {
-            let text =
-                format!("pods by selector {printed} are controlled by multiple HPAs: [{}]", others.join(" "));
+            let which = match self.release >= Release(37) {
+                true => format!("more than one HPA (e.g. [{}])", others[..2].join(" ")),
+                false => format!("multiple HPAs: [{}]", others.join(" ")),
+            };
+            let text = format!("pods by selector {printed} are controlled by {which}");
             self.event(EventType::Warning, "AmbiguousSelector", text.clone());
             return Err(ScalingError {
                 reason: "AmbiguousSelector".to_owned(),
@@ -371,8 +401,12 @@ impl Evaluation {
         let metrics = scaler.spec().metrics();
         let (mut best, mut first_failure, mut failures) = (None::<Recommendation>, None, 0);
         for metric in metrics {
-            let reader =
-                MetricReader { metrics: &client, workload: &workload, selector: scale.status().selector() };
+            let reader = MetricReader {
+                metrics: &client,
+                workload: &workload,
+                selector: scale.status().selector(),
+                release: self.release,
+            };
             match reader.of(metric).await {
                 Ok((replicas, name, state)) => {
                     current_metrics.push(state);
@@ -410,6 +444,10 @@ impl Evaluation {
             (_, None) => Ok(Recommendation { replicas: workload.spec_replicas, metric: String::new() }),
         }
     }
+}
+
+fn has_metrics_without_pods(scaler: HorizontalPodAutoscaler<'_>) -> bool {
+    scaler.spec().metrics().iter().any(|metric| matches!(metric.type_(), "Object" | "External"))
 }
 
 /// Updates a Scale. Its version also changes with the target's status, so it is read again after a conflict.

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use apimachinery::selector::LabelSelector;
+use apimachinery::version::Release;
 use apimachinery::views::appsv1::{ControllerRevision, StatefulSet, StatefulSetMut};
 use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 use apimachinery::{Value, meta};
@@ -20,7 +21,7 @@ use reconciler::prelude::*;
 
 use crate::selectors;
 use crate::workloads::history::Revisions;
-use crate::workloads::{controller_ref, history, pods, scaled_value};
+use crate::workloads::{controller_ref, history, pods, scaled_value, to_i64};
 use identity::Identity;
 use status::Census;
 
@@ -156,7 +157,10 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     {
         let (current, update) = (set.status().current_revision(), set.status().update_revision());
         let current = cache.get::<ControllerRevision>(&key.namespace, current).map_or(update, |_| current);
-        plan.set_status(set, Census { set, pods: &pods, current, update, now }.status());
+        plan.set_status(
+            set,
+            Census { set, pods: &pods, current, update, now, release: cache.release }.status(),
+        );
         return plan;
     }
     let revisions = match history::claim(cache, set).and_then(|all| history::sync(cache, set, all)) {
@@ -165,7 +169,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     };
     let state = SetState::new(Identity { set, cache }, &revisions, &pods, now);
     let (current, update) = (state.current.meta().name(), revisions.latest.meta().name());
-    let census = Census { set, pods: &pods, current, update, now };
+    let census = Census { set, pods: &pods, current, update, now, release: cache.release };
     let has_replicas = !set.is_terminating() && state.add_replicas(context, &mut plan);
     if has_replicas && state.scale_down(&mut plan) {
         let replaced = state.outdated_pods();
@@ -407,6 +411,9 @@ impl<'a> SetState<'a> {
         let first = self.wanted.start.saturating_add(strategy.rolling_update().partition().unwrap_or(0));
         let size = self.wanted.end - self.wanted.start;
         let missing_max = scaled_value(strategy.rolling_update().max_unavailable(), size, false).max(1);
+        if self.identity.cache.release >= Release(37) {
+            return self.outdated_within(first, missing_max);
+        }
         let (mut missing, mut outdated) = (0, Vec::new());
         for ordinal in (first..self.wanted.end).rev() {
             match self.replicas.get(&ordinal) {
@@ -422,6 +429,19 @@ impl<'a> SetState<'a> {
             missing += 1;
         }
         outdated
+    }
+
+    /// Unavailable pods count against the limit also below the partition. A parallel set replaces the outdated ones
+    /// among them regardless of the limit.
+    fn outdated_within(&self, first: i64, missing_max: i64) -> Vec<Pod<'a>> {
+        let healthy = to_i64(self.replicas.values().filter(|pod| self.is_healthy(**pod)).count());
+        let room = missing_max - (self.wanted.end - self.wanted.start - healthy);
+        let is_outdated =
+            |pod: &Pod<'_>| revision_of(*pod) != self.revisions.latest.meta().name() && !pod.is_terminating();
+        let outdated = self.replicas.range(first..).rev().map(|(_, pod)| *pod).filter(is_outdated);
+        let (serving, broken): (Vec<_>, Vec<_>) =
+            outdated.partition(|pod| self.is_ordered() || self.is_healthy(*pod));
+        broken.into_iter().chain(serving.into_iter().take(usize::try_from(room).unwrap_or(0))).collect()
     }
 
     /// Deletes the oldest unused revisions beyond the limit. A negative one keeps all.

@@ -5,6 +5,7 @@
 
 use apimachinery::Value;
 use apimachinery::quantity::{Format, Quantity};
+use apimachinery::version::Release;
 use apimachinery::views::autoscalingv2::{
     ExternalMetricSource, MetricIdentifier, MetricSpec, MetricTarget, MetricValueStatusMut,
     ObjectMetricSource, PodsMetricSource,
@@ -21,6 +22,7 @@ pub(super) struct MetricReader<'a> {
     pub(super) workload: &'a Workload<'a>,
     /// Of the target's pods.
     pub(super) selector: &'a str,
+    pub(super) release: Release,
 }
 
 /// Why a metric gives no number of replicas. Upstream's conditions show the cause alone, its events both parts.
@@ -158,10 +160,14 @@ impl MetricReader<'_> {
             step += &format!(": failed to get {} object metric", metric.name());
         }
         let failed = |cause| InvalidMetric { step: step.clone(), cause };
-        // The order of the parts is upstream's.
         let used = self.metrics.of_object(metric, object).await.map_err(|why| {
-            let place = format!("{} on {} {}", object.kind(), self.metrics.namespace, object.name());
-            failed(format!("unable to get metric {}: {place}/{why}", metric.name()))
+            let (kind, namespace, name) = (object.kind(), &self.metrics.namespace, object.name());
+            // The order of the parts is upstream's.
+            let rest = match self.release >= Release(37) {
+                true => format!(" on {kind} {namespace}/{name}: {why}"),
+                false => format!(": {kind} on {namespace} {name}/{why}"),
+            };
+            failed(format!("unable to get metric {}{rest}", metric.name()))
         })?;
         let (replicas, current) =
             self.propose(target, is_average, used).map_err(|why| failed(why.to_string()))?;

@@ -1,6 +1,7 @@
 //! The status of a StatefulSet.
 
 use apimachinery::Value;
+use apimachinery::version::Release;
 use apimachinery::views::appsv1::{StatefulSet, StatefulSetStatus, StatefulSetStatusMut};
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
@@ -16,6 +17,7 @@ pub(super) struct Census<'a> {
     pub(super) current: &'a str,
     pub(super) update: &'a str,
     pub(super) now: Now,
+    pub(super) release: Release,
 }
 
 fn is_ready(pod: Pod<'_>) -> bool {
@@ -35,12 +37,12 @@ impl Census<'_> {
     pub(super) fn completes_update(&self) -> bool {
         let (spec, pods) = (self.set.spec(), to_i64(self.pods.len()));
         self.current != self.update
-            && spec.update_strategy().type_() != "OnDelete"
+            && (spec.update_strategy().type_() != "OnDelete" || self.release >= Release(37))
             && [pods, self.count(is_ready), self.of_revision(self.update)]
                 == [spec.replicas().unwrap_or(1); 3]
     }
 
-    /// As upstream, the conditions that others have written stay until something else changes.
+    /// Before 1.37, the conditions that others have written stay only until something else changes.
     pub(super) fn status(&self) -> Value {
         let status = self.counts();
         let mut known = self.set.status().json().clone();
@@ -75,6 +77,9 @@ impl Census<'_> {
         fields.current_revision().set(current);
         fields.update_revision().set(self.update);
         fields.collision_count().set(self.set.status().collision_count().unwrap_or(0));
+        if self.release >= Release(37) && !self.set.conditions().is_empty() {
+            fields.conditions().set_json(self.set.copy_conditions().into());
+        }
         status
     }
 }
