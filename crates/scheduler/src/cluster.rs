@@ -11,6 +11,7 @@ mod workloads;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use apimachinery::version::Release;
 use apimachinery::{Value, meta};
 
 use crate::devices::Devices;
@@ -44,12 +45,18 @@ pub(crate) struct Cluster {
     pub(crate) storage: Storage,
     pub(crate) workloads: Workloads,
     pub(crate) devices: Devices,
+    /// That of the API server. Where releases of kube-scheduler differ, the plugins follow this one.
+    pub(crate) release: Release,
 }
 
 /// For unknown namespaces.
 static NO_LABELS: Labels = Labels::new();
 
 impl Cluster {
+    pub(crate) fn of_release(release: Release) -> Cluster {
+        Cluster { release, ..Cluster::default() }
+    }
+
     /// Updates the order of the nodes after changes. Call it before `nodes`.
     pub(crate) fn update_node_order(&mut self) {
         if !std::mem::take(&mut self.order_is_stale) {

@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 use apimachinery::views::{View, ViewMut, corev1, resourcev1};
 use apimachinery::{Value, meta};
-use placement::NodeSelector;
+use placement::{NodeSelector, Taint};
 
 use crate::pod::{Pod, PodUid};
 use crate::rejection::Rejection;
@@ -40,6 +40,8 @@ pub(crate) struct Devices {
     late: BTreeSet<String>,
     classes: BTreeMap<String, Class>,
     slices: BTreeMap<String, Arc<Slice>>,
+    /// DeviceTaintRules whose taints keep devices from being allocated.
+    taint_rules: BTreeMap<String, Arc<Value>>,
     /// Created from the slices on demand.
     pools: OnceLock<Pools>,
     usage: Usage,
@@ -63,6 +65,7 @@ pub(crate) enum DeviceKind {
     Claim,
     Class,
     Slice,
+    TaintRule,
 }
 
 #[derive(Debug)]
@@ -266,6 +269,13 @@ impl Devices {
                 self.slices.insert(key(object).1, Arc::new(Slice::parse(View::of(object))));
                 self.pools.take();
             }
+            DeviceKind::TaintRule => {
+                let taint = resourcev1::DeviceTaintRule::of(object).spec().taint();
+                match Taint::<&str>::of_device(taint).is_hard() {
+                    true => self.taint_rules.insert(key(object).1, object.clone()),
+                    false => self.taint_rules.remove(&key(object).1),
+                };
+            }
         }
         ClaimChange::Other
     }
@@ -287,6 +297,10 @@ impl Devices {
             DeviceKind::Slice => {
                 self.slices.remove(&key.1);
                 self.pools.take();
+            }
+            DeviceKind::TaintRule => {
+                self.taint_rules.remove(&key.1);
+                return ClaimChange::Other;
             }
         }
         ClaimChange::Nothing

@@ -66,7 +66,7 @@ pub(crate) fn default_plugins() -> Vec<EnabledPlugin> {
         EnabledPlugin::new(ResourcesFit::default(), true, 1),
         EnabledPlugin::new(VolumeRestrictions, true, 0),
         EnabledPlugin::new(NodeVolumeLimits, true, 0),
-        EnabledPlugin::new(VolumeBinding, true, 0),
+        EnabledPlugin::new(VolumeBinding::default(), true, 1),
         EnabledPlugin::new(VolumeZone, true, 0),
         EnabledPlugin::new(PodTopologySpread::default(), true, 2),
         EnabledPlugin::new(InterPodAffinity::default(), true, 2),

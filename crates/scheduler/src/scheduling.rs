@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::Value;
 use futures_util::FutureExt as _;
 use kubeclient::{Client, EventRecorder, Handover, InformerEvent, Term};
 use supervise::Tasks;
@@ -63,6 +64,9 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
     let monitor = config.monitor.clone();
     let _leading = monitor.lead();
     let ended = term.ended().clone();
+    let Some(release) = ended.run_until_cancelled(client.wait_for_release()).await else {
+        return handover(&pending);
+    };
     let settings = &config.settings;
     let recorder = |Profile { scheduler_name: name, .. }: &Profile| {
         (
@@ -85,14 +89,15 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
         client: client.clone(),
     };
     let scheduling = Scheduling {
-        watches: Watches::start(&client, &ended),
+        watches: Watches::start(&client, release, &ended),
         reports,
         profiles: settings.profiles.clone(),
         extenders: settings.extenders.clone().into(),
         queue: Queue::new(settings.backoff_s_first, settings.backoff_s_max),
         writer,
-        cluster: Cluster::default(),
+        cluster: Cluster::of_release(release),
         reservations: BTreeMap::new(),
+        reserved_claims: BTreeMap::new(),
         resumed: false,
         bindings_in_flight: 0,
         bindings_in_flight_max: config.bindings_in_flight_max,
@@ -108,7 +113,11 @@ pub(crate) async fn run(client: Client, config: Config, pending: PendingBindings
         failure = tasks.failed() => std::panic::resume_unwind(Box::new(failure.to_string())),
     }
     tasks.wait().await;
-    if left.is_empty() { Handover::ReleaseLease } else { Handover::LetLeaseExpire }
+    handover(&left)
+}
+
+fn handover(pending: &PendingBindings) -> Handover {
+    if pending.is_empty() { Handover::ReleaseLease } else { Handover::LetLeaseExpire }
 }
 
 struct Scheduling {
@@ -121,6 +130,8 @@ struct Scheduling {
     queue: Queue,
     /// Pods that wait for their volumes and devices on the chosen node.
     reservations: BTreeMap<PodUid, Reservation>,
+    /// The ResourceClaims that name a pod whose binding is in flight.
+    reserved_claims: BTreeMap<PodUid, Vec<Arc<Value>>>,
     /// True once the pending bindings of the previous term have been sent again.
     resumed: bool,
     bindings_in_flight: usize,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use apimachinery::Value;
+use apimachinery::version::Release;
 use kubeclient::{Client, Error, ListOptions, ObjectText};
 
 use crate::cluster::Cluster;
@@ -18,6 +19,7 @@ const PAGE_ITEMS: u32 = 2000;
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: String,
+    release: Release,
     /// All but pods.
     pub(crate) objects: Vec<(Source, Arc<Value>)>,
     /// Those that have not finished, by namespace and name.
@@ -27,9 +29,12 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// An empty `revision` means the current one.
     pub(crate) async fn read(client: &Client, revision: &str) -> Result<Snapshot, Error> {
-        let mut snapshot = Snapshot { revision: revision.to_owned(), ..Snapshot::default() };
+        let release = client.release().await?;
+        let mut snapshot = Snapshot { revision: revision.to_owned(), release, ..Snapshot::default() };
         // The first list fixes the revision of the others.
-        for (source, group, version, plural) in SOURCES {
+        for (source, group, version, plural) in
+            SOURCES.into_iter().filter(|(source, ..)| source.is_served_in(release))
+        {
             let mut options = ListOptions {
                 field_selector: if source == Source::Pods { UNFINISHED.to_owned() } else { String::new() },
                 resource_version: snapshot.revision.clone(),
@@ -85,7 +90,7 @@ impl Snapshot {
     }
 
     pub(crate) fn cluster(&self) -> Cluster {
-        let mut cluster = Cluster::default();
+        let mut cluster = Cluster::of_release(self.release);
         self.objects.iter().for_each(|(source, object)| apply(&mut cluster, *source, object));
         for pod in &self.pods {
             match pod.node_name.is_empty() {

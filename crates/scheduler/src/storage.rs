@@ -7,7 +7,7 @@
 mod binding;
 mod objects;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
@@ -26,10 +26,8 @@ pub(crate) struct Storage {
     claims: BTreeMap<(String, String), AssumeCacheEntry<Claim>>,
     volumes: BTreeMap<String, AssumeCacheEntry<Volume>>,
     classes: BTreeMap<String, StorageClass>,
-    /// By node: the drivers that limit the number of volumes, with the limits.
-    csi_limits: BTreeMap<String, BTreeMap<String, i64>>,
-    /// CSI drivers that publish how much space is left.
-    drivers_with_capacity: BTreeMap<String, bool>,
+    csi_nodes: BTreeMap<String, CsiNode>,
+    drivers: BTreeMap<String, CsiDriver>,
     capacities: BTreeMap<String, Capacity>,
     /// The node of each VolumeAttachment.
     attachments: BTreeMap<String, String>,
@@ -49,10 +47,25 @@ impl<T> AssumeCacheEntry<T> {
     }
 }
 
+#[derive(Debug)]
+struct CsiNode {
+    drivers: BTreeSet<String>,
+    /// Of the drivers that limit the number of volumes.
+    limits: BTreeMap<String, i64>,
+}
+
+#[derive(Debug)]
+struct CsiDriver {
+    publishes_capacity: bool,
+    /// Pods with its volumes avoid nodes on which it is not installed.
+    is_required: bool,
+}
+
 /// Remaining space of a driver on some nodes.
 #[derive(Debug)]
 struct Capacity {
     class: String,
+    bytes: i64,
     /// Largest volume, in bytes.
     volume_bytes_max: Option<i64>,
     nodes: Option<LabelSelector>,
@@ -85,14 +98,19 @@ impl Storage {
             }
             StorageKind::Class => drop(self.classes.insert(name, StorageClass::parse(View::of(object)))),
             StorageKind::CsiNode => {
-                let drivers = storagev1::CSINode::of(object).spec().drivers().iter();
-                let limits = drivers
+                let drivers = storagev1::CSINode::of(object).spec().drivers();
+                let limits = (drivers.iter())
                     .filter_map(|driver| Some((driver.name().to_owned(), driver.allocatable().count()?)));
-                self.csi_limits.insert(name, limits.collect());
+                let drivers = drivers.iter().map(|driver| driver.name().to_owned()).collect();
+                self.csi_nodes.insert(name, CsiNode { drivers, limits: limits.collect() });
             }
             StorageKind::CsiDriver => {
-                let publishes = storagev1::CSIDriver::of(object).spec().storage_capacity() == Some(true);
-                self.drivers_with_capacity.insert(name, publishes);
+                let spec = storagev1::CSIDriver::of(object).spec();
+                let driver = CsiDriver {
+                    publishes_capacity: spec.storage_capacity() == Some(true),
+                    is_required: spec.prevent_pod_scheduling_if_missing() == Some(true),
+                };
+                self.drivers.insert(name, driver);
             }
             StorageKind::Capacity => {
                 let capacity = storagev1::CSIStorageCapacity::of(object);
@@ -100,6 +118,7 @@ impl Storage {
                     capacity.maximum_volume_size().amount().or_else(|| capacity.capacity().amount());
                 let capacity = Capacity {
                     class: capacity.storage_class_name().to_owned(),
+                    bytes: capacity.capacity().amount().map_or(0, Quantity::to_units),
                     volume_bytes_max: largest.map(Quantity::to_units),
                     nodes: capacity.node_topology().option().map(selector),
                 };
@@ -123,8 +142,8 @@ impl Storage {
             StorageKind::Claim => drop(self.claims.remove(&(meta.namespace().to_owned(), name.to_owned()))),
             StorageKind::Volume => drop(self.volumes.remove(name)),
             StorageKind::Class => drop(self.classes.remove(name)),
-            StorageKind::CsiNode => drop(self.csi_limits.remove(name)),
-            StorageKind::CsiDriver => drop(self.drivers_with_capacity.remove(name)),
+            StorageKind::CsiNode => drop(self.csi_nodes.remove(name)),
+            StorageKind::CsiDriver => drop(self.drivers.remove(name)),
             StorageKind::Capacity => drop(self.capacities.remove(&format!("{}/{name}", meta.namespace()))),
             StorageKind::Attachment => self.detach(name),
         }
@@ -159,7 +178,13 @@ impl Storage {
 
     /// Maximum number of attached volumes per driver on a node. `None`: no driver has a limit.
     pub(crate) fn limits(&self, node: &str) -> Option<&BTreeMap<String, i64>> {
-        self.csi_limits.get(node).filter(|limits| !limits.is_empty())
+        self.csi_nodes.get(node).map(|known| &known.limits).filter(|limits| !limits.is_empty())
+    }
+
+    /// Whether the driver keeps pods from the node until it is installed there.
+    pub(crate) fn lacks_driver(&self, node: &str, driver: &str) -> bool {
+        self.drivers.get(driver).is_some_and(|driver| driver.is_required)
+            && !self.csi_nodes.get(node).is_some_and(|known| known.drivers.contains(driver))
     }
 
     /// Volumes attached to a node.
@@ -171,15 +196,23 @@ impl Storage {
     /// Whether the driver has room for a volume of this size on a node with these labels. Drivers that do not publish
     /// their capacity always have.
     pub(crate) fn has_space(&self, class: &StorageClass, bytes: Option<i64>, node_labels: &Labels) -> bool {
-        let Some(bytes) = bytes else { return true };
-        if self.drivers_with_capacity.get(&class.provisioner) != Some(&true) {
-            return true;
-        }
-        self.capacities.values().any(|capacity| {
+        let Some(bytes) = bytes.filter(|_| self.publishes_capacity(class)) else { return true };
+        self.space_bytes(class, bytes, node_labels).is_some()
+    }
+
+    fn publishes_capacity(&self, class: &StorageClass) -> bool {
+        self.drivers.get(&class.provisioner).is_some_and(|driver| driver.publishes_capacity)
+    }
+
+    /// The published capacity from which a volume of this size would be taken.
+    pub(crate) fn space_bytes(&self, class: &StorageClass, bytes: i64, node_labels: &Labels) -> Option<i64> {
+        let suffices = |capacity: &&Capacity| {
             capacity.class == class.name
                 && capacity.volume_bytes_max.is_some_and(|most| most >= bytes)
                 && capacity.nodes.as_ref().is_some_and(|nodes| selects(nodes, node_labels))
-        })
+        };
+        let found = self.capacities.values().find(suffices).filter(|_| self.publishes_capacity(class));
+        found.map(|capacity| capacity.bytes)
     }
 }
 

@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions};
 use tokio_util::sync::CancellationToken;
 
@@ -26,8 +27,16 @@ pub(crate) enum Source {
     Pods,
 }
 
+const TAINT_RULES: Source = Source::Devices(DeviceKind::TaintRule);
+
+impl Source {
+    pub(crate) fn is_served_in(self, release: Release) -> bool {
+        self != TAINT_RULES || release >= Release(37)
+    }
+}
+
 /// Each source with its API group, version and plural name.
-pub(crate) const SOURCES: [(Source, &str, &str, &str); 18] = [
+pub(crate) const SOURCES: [(Source, &str, &str, &str); 19] = [
     (Source::Nodes, "", "v1", "nodes"),
     (Source::Namespaces, "", "v1", "namespaces"),
     (Source::Storage(StorageKind::Class), "storage.k8s.io", "v1", "storageclasses"),
@@ -43,6 +52,7 @@ pub(crate) const SOURCES: [(Source, &str, &str, &str); 18] = [
     (Source::Workloads(WorkloadKind::ReplicaSet), "apps", "v1", "replicasets"),
     (Source::Workloads(WorkloadKind::StatefulSet), "apps", "v1", "statefulsets"),
     (Source::Devices(DeviceKind::Class), "resource.k8s.io", "v1", "deviceclasses"),
+    (TAINT_RULES, "resource.k8s.io", "v1", "devicetaintrules"),
     (Source::Devices(DeviceKind::Slice), "resource.k8s.io", "v1", "resourceslices"),
     (Source::Devices(DeviceKind::Claim), "resource.k8s.io", "v1", "resourceclaims"),
     (Source::Pods, "", "v1", "pods"),
@@ -58,6 +68,8 @@ pub(crate) struct Watches {
     watches: Vec<Watch>,
     /// The highest resource version of a delivered object.
     newest: u64,
+    /// Until they are known no slice is delivered, so that no tainted device is allocated.
+    has_taint_rules: bool,
 }
 
 struct Watch {
@@ -67,23 +79,33 @@ struct Watch {
 }
 
 impl Watches {
-    pub(crate) fn start(client: &Client, ended: &CancellationToken) -> Watches {
+    pub(crate) fn start(client: &Client, release: Release, ended: &CancellationToken) -> Watches {
         let start = |(source, group, version, plural): (Source, &str, &str, &str)| {
             let field_selector = if source == Source::Pods { UNFINISHED.to_owned() } else { String::new() };
             let options = InformerOptions { field_selector, buffer: BUFFER, ..InformerOptions::default() };
             let informer = Informer::start(client.api(group, version, plural), options, ended.clone());
             Watch { source, informer, synced: matches!(source, Source::Devices(_)) }
         };
-        Watches { watches: SOURCES.map(start).into(), newest: 0 }
+        let served = SOURCES.into_iter().filter(|(source, ..)| source.is_served_in(release));
+        Watches {
+            watches: served.map(start).collect(),
+            newest: 0,
+            has_taint_rules: !TAINT_RULES.is_served_in(release),
+        }
     }
 
     /// The next event; `None` once a watch has ended. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<(Source, InformerEvent)> {
         poll_fn(|context| {
             for watch in &mut self.watches {
+                if watch.source == Source::Devices(DeviceKind::Slice) && !self.has_taint_rules {
+                    continue;
+                }
                 let next = std::pin::pin!(watch.informer.next());
                 if let Poll::Ready(event) = next.poll(context) {
-                    watch.synced |= event == Some(InformerEvent::Synced);
+                    let is_synced = event == Some(InformerEvent::Synced);
+                    watch.synced |= is_synced;
+                    self.has_taint_rules |= is_synced && watch.source == TAINT_RULES;
                     if let Some(InformerEvent::Applied { object, .. } | InformerEvent::Deleted { object }) =
                         &event
                     {

@@ -11,7 +11,7 @@ use super::section::{ConfigurationError, Section};
 use crate::labels::Labels;
 use crate::plugins::{
     BalancedAllocation, InterPodAffinity, NodeAffinity, Plugin, PodTopologySpread, ResourceName,
-    ResourcesFit, Strategy, WeightedResource,
+    ResourcesFit, Strategy, VolumeBinding, WeightedResource,
 };
 use crate::profile::PreemptionLimits;
 use crate::spread::SpreadConstraint;
@@ -52,7 +52,7 @@ pub(super) fn read(profile: &Section<'_>, unchecked: &[String]) -> Result<Argume
             "VolumeBinding" => {
                 arguments.volume_wait_s = section.number("bindTimeoutSeconds")?;
                 if section.get("shape").is_some() {
-                    return Err(section.not_built("shape", "nodes are not scored by their storage"));
+                    arguments.plugins.push(Arc::new(VolumeBinding { shape: Some(shape(&section)?) }));
                 }
             }
             "DynamicResources" => {

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use apimachinery::Value;
+
 use super::capacity::Amounts;
 use super::pools::Pools;
 use super::requests::Class;
@@ -20,6 +22,7 @@ pub(crate) struct Allocator<'a> {
     pub(super) classes: &'a BTreeMap<String, Class>,
     pub(super) pools: &'a Pools,
     pub(super) usage: &'a Usage,
+    pub(super) taint_rules: &'a BTreeMap<String, Arc<Value>>,
     /// The claims that have no devices yet.
     pub(super) claims: Vec<&'a DeviceClaim>,
     /// Cached, because the result does not depend on other pods of the node.
@@ -35,6 +38,7 @@ impl<'a> Allocator<'a> {
             classes: &devices.classes,
             pools: devices.pools(),
             usage: &devices.usage,
+            taint_rules: &devices.taint_rules,
             claims,
             found: Mutex::default(),
             counters: Mutex::default(),

@@ -8,7 +8,9 @@
 use std::collections::HashMap;
 
 use apimachinery::quantity::Quantity;
-use placement::Taint;
+use apimachinery::views::View;
+use apimachinery::views::resourcev1::DeviceTaintRule;
+use placement::{Taint, rule_selects};
 
 use super::allocator::Allocator;
 use super::capacity::{Amounts, take};
@@ -111,6 +113,8 @@ struct Search<'s, 'a> {
     requested: Vec<Vec<Vec<RequestAlternative<'a>>>>,
     /// Whether expressions select a candidate for an alternative.
     selected: HashMap<(Place, usize), bool>,
+    /// The taints that rules give a candidate.
+    ruled: HashMap<usize, Vec<Taint>>,
     chosen: Vec<Chosen<'a>>,
 }
 
@@ -128,6 +132,7 @@ pub(super) fn choose<'a>(
         candidates: candidates.collect(),
         requested: Vec::new(),
         selected: HashMap::new(),
+        ruled: HashMap::new(),
         chosen: Vec::new(),
     };
     search.prepare(&offers).map_err(AllocationFailure::Error)?;
@@ -141,6 +146,16 @@ pub(super) fn choose<'a>(
 }
 
 impl<'a> Search<'_, 'a> {
+    fn taints_of_rules(&mut self, candidate: usize) -> &[Taint] {
+        let ((_, slice, device), rules) = (self.candidates[candidate], self.allocator.taint_rules);
+        self.ruled.entry(candidate).or_insert_with(|| {
+            let rules = rules.values().map(|rule| DeviceTaintRule::of(rule));
+            let selecting =
+                rules.filter(|rule| rule_selects(*rule, &slice.driver, &slice.pool, &device.name));
+            selecting.map(|rule| Taint::of_device(rule.spec().taint())).collect()
+        })
+    }
+
     /// Finds out how many devices each request needs.
     fn prepare(&mut self, offers: &[Offer<'a>]) -> Result<(), AllocationError> {
         let allocator = self.allocator;
@@ -305,7 +320,10 @@ impl<'a> Search<'_, 'a> {
         let tolerated = |taint: &Taint| {
             !taint.is_hard() || alternative.tolerations.iter().any(|toleration| toleration.tolerates(taint))
         };
-        if !self.has_counters(pool, device) || !device.taints.iter().all(tolerated) {
+        if !self.has_counters(pool, device)
+            || !device.taints.iter().all(tolerated)
+            || !self.taints_of_rules(candidate).iter().all(tolerated)
+        {
             return Ok(false);
         }
         if !self.satisfies_constraints(claim, alternative, device) {

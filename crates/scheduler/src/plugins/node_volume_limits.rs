@@ -1,4 +1,4 @@
-//! NodeVolumeLimits: CSI drivers can attach only so many volumes to a node.
+//! NodeVolumeLimits: CSI drivers can attach only so many volumes to a node, and none where they are not installed.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::events::Event;
 use crate::node::Node;
 use crate::plugins::{CycleState, Plugin, Prepared};
 use crate::pod::Pod;
-use crate::rejection::Rejection;
+use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Claim;
 use crate::volumes::CsiVolume;
 
@@ -56,6 +56,11 @@ impl Plugin for NodeVolumeLimits {
 }
 
 impl State<'_> {
+    fn missing_driver(&self, node: &Node) -> Option<&str> {
+        let mut drivers = self.wanted.iter().map(|volume| volume.driver.as_str());
+        drivers.find(|driver| self.cluster.storage.lacks_driver(&node.name, driver))
+    }
+
     /// The first driver that would have too many volumes, with the number and its limit.
     fn exceeded(&self, node: &Node) -> Option<(&str, i64, i64)> {
         let storage = &self.cluster.storage;
@@ -82,6 +87,10 @@ impl<'a> CycleState<'a> for State<'a> {
     }
 
     fn filter(&self, node: &Node) -> Result<(), Rejection> {
+        if let Some(driver) = self.missing_driver(node) {
+            let reason = format!("{driver} CSI driver is not installed on the node");
+            return Err(Rejection { reasons: vec![reason.into()], kind: RejectionKind::Resolvable });
+        }
         match self.exceeded(node) {
             None => Ok(()),
             Some(_) => Err(Rejection::resolvable("node(s) exceed max volume count")),
@@ -94,6 +103,9 @@ impl<'a> CycleState<'a> for State<'a> {
             .map(|(driver, total, limit)| {
                 format!("{driver} would have {total} volumes there, it can attach {limit}")
             })
+            .chain(
+                self.missing_driver(node).map(|driver| format!("the driver {driver} is not installed there")),
+            )
             .collect()
     }
 }

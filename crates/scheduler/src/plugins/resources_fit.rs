@@ -209,7 +209,7 @@ impl Strategy {
 }
 
 /// The value of a line that goes through the points and is level beyond them.
-fn on_line(points: &[(i64, i64)], at: i64) -> i64 {
+pub(super) fn on_line(points: &[(i64, i64)], at: i64) -> i64 {
     let Some(next) = points.iter().position(|(x, _)| at <= *x) else {
         return points.last().map_or(0, |(_, y)| *y);
     };

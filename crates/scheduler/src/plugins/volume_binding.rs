@@ -7,6 +7,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::version::Release;
+
+use super::SCORE_MAX;
+use super::resources_fit::on_line;
 use crate::cluster::Cluster;
 use crate::events::Event;
 use crate::node::Node;
@@ -19,12 +23,19 @@ use crate::storage::{BindingMode, Claim, Volume};
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
 const VOLUME_GONE: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
-#[derive(Debug)]
-pub(crate) struct VolumeBinding;
+/// Scores by the share of the capacity that the claims would use: the less, the better.
+const DEFAULT_SHAPE: &[(i64, i64)] = &[(0, SCORE_MAX), (100, 0)];
+
+#[derive(Debug, Default)]
+pub(crate) struct VolumeBinding {
+    /// Without it, nodes are scored from 1.37 on.
+    pub(crate) shape: Option<Vec<(i64, i64)>>,
+}
 
 #[derive(Clone)]
 struct State<'a> {
     cluster: &'a Cluster,
+    shape: Option<&'a [(i64, i64)]>,
     bound: Vec<&'a Arc<Claim>>,
     /// Claims that are bound once the node is known: those that have selected one, then the smallest first.
     delayed: Vec<&'a Arc<Claim>>,
@@ -45,7 +56,9 @@ impl Plugin for VolumeBinding {
     }
 
     fn prepare<'a>(&'a self, pod: &'a Pod, cluster: &'a Cluster) -> Result<Prepared<'a>, Rejection> {
-        let mut state = State { cluster, bound: Vec::new(), delayed: Vec::new(), volumes: BTreeMap::new() };
+        let shape = self.shape.as_deref().or((cluster.release >= Release(37)).then_some(DEFAULT_SHAPE));
+        let mut state =
+            State { cluster, shape, bound: Vec::new(), delayed: Vec::new(), volumes: BTreeMap::new() };
         let mut unbound = false;
         for claim in claims(pod, cluster)? {
             if claim.bound {
@@ -135,6 +148,23 @@ impl<'a> State<'a> {
         }
     }
 
+    /// By class: the bytes that the claims request, and those of their volumes, or else of the drivers' free space.
+    fn usage(&self, node: &Node, choice: &Choice<'a>) -> BTreeMap<&'a str, (i64, i64)> {
+        let (mut usage, storage) = (BTreeMap::<&str, (i64, i64)>::new(), &self.cluster.storage);
+        for &(volume, claim) in &choice.existing {
+            let (requested, capacity) = usage.entry(&volume.class).or_default();
+            *requested = requested.saturating_add(claim.request_bytes.unwrap_or(0));
+            *capacity = capacity.saturating_add(volume.capacity_bytes);
+        }
+        for &claim in choice.new.iter().filter(|_| choice.existing.is_empty()) {
+            let Some((class, bytes)) = storage.class(&claim.class).zip(claim.request_bytes) else { continue };
+            let Some(space) = storage.space_bytes(class, bytes, &node.labels) else { continue };
+            let (requested, capacity) = usage.entry(&claim.class).or_default();
+            (*requested, *capacity) = (requested.saturating_add(bytes), space);
+        }
+        usage
+    }
+
     fn choose_for_delayed(&self, node: &Node) -> Result<Choice<'a>, Rejection> {
         let mut choice = Choice::default();
         for claim in &self.delayed {
@@ -177,6 +207,20 @@ impl<'a> CycleState<'a> for State<'a> {
 
     fn filter(&self, node: &Node) -> Result<(), Rejection> {
         self.choose(node).map(drop)
+    }
+
+    fn prepare_scores(&mut self, _feasible: &[&Node]) -> bool {
+        self.shape.is_some() && !self.delayed.is_empty()
+    }
+
+    fn score(&self, node: &Node) -> i64 {
+        let Some((shape, choice)) = self.shape.zip(self.choose_for_delayed(node).ok()) else { return 0 };
+        let usage = self.usage(node, &choice);
+        let of_class = |&(requested, capacity): &(i64, i64)| {
+            let percent = (i128::from(requested) * 100).checked_div(capacity.into()).unwrap_or(100);
+            on_line(shape, i64::try_from(percent).unwrap_or(100).min(100))
+        };
+        (usage.values().map(of_class).sum::<i64>() as f64 / usage.len().max(1) as f64).round() as i64
     }
 
     fn reserve(&self, node: &Node, plan: &mut Plan) {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::Value;
 use apimachinery::views::View;
 use tracing::debug;
 
@@ -68,7 +69,8 @@ impl Scheduling {
             match outcome {
                 Err(error) => self.fail(&uid, &error),
                 Ok(()) => {
-                    if let Some(Reservation { node, record, .. }) = self.reservations.remove(&uid) {
+                    if let Some(Reservation { node, written, record, .. }) = self.reservations.remove(&uid) {
+                        self.reserved_claims.insert(uid.clone(), reserved_claims(written, &uid));
                         self.bind(node, record);
                     }
                 }
@@ -127,18 +129,21 @@ impl Scheduling {
         // Its devices stay with the claims until it is known whether they are stored.
         self.cluster.storage.forget(&plan.volumes);
         self.cluster.forget_assumed(uid);
-        let claims = written.into_iter().flat_map(|written| written.devices.claims).map(|claim| claim.object);
-        let reserved: Vec<_> = claims.filter(|claim| is_reserved(View::of(claim), uid)).collect();
-        match reserved.is_empty() {
-            true => self.queue.failed(uid, self.now_ms()),
-            // The pod returns to the queue afterwards, or the write could undo its next reservation.
-            false => self.writer.unreserve(uid.clone(), reserved),
-        }
+        self.unreserve(uid, reserved_claims(written, uid));
         if let Some(node) = self.cluster.node(&node) {
             let event = Event::PodRemoved { pod: &record.pod, node };
             wake(&mut self.queue, &self.profiles, elapsed_ms(self.started), &event);
         }
         true
+    }
+
+    /// Takes a pod that was not bound out of its claims, and returns it to the queue.
+    pub(super) fn unreserve(&mut self, uid: &PodUid, claims: Vec<Arc<Value>>) {
+        match claims.is_empty() {
+            true => self.queue.failed(uid, self.now_ms()),
+            // The pod returns to the queue afterwards, or the write could undo its next reservation.
+            false => self.writer.unreserve(uid.clone(), claims),
+        }
     }
 
     /// Forgets a pod that was deleted while it waited.
@@ -147,4 +152,9 @@ impl Scheduling {
             self.cluster.storage.forget(&reservation.plan.volumes);
         }
     }
+}
+
+fn reserved_claims(written: Option<Plan>, pod: &PodUid) -> Vec<Arc<Value>> {
+    let claims = written.into_iter().flat_map(|written| written.devices.claims).map(|claim| claim.object);
+    claims.filter(|claim| is_reserved(View::of(claim), pod)).collect()
 }

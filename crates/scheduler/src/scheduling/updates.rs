@@ -201,6 +201,7 @@ impl Scheduling {
     fn bound(&mut self, bound: Bound) {
         self.bindings_in_flight -= 1;
         let Bound { pod, node, result } = bound;
+        let claims = self.reserved_claims.remove(&pod.uid).unwrap_or_default();
         let id = |scheduling: &Scheduling, name: &str| scheduling.cluster.node(name).map(|node| node.id);
         let error = match result {
             Ok(found) => {
@@ -219,7 +220,7 @@ impl Scheduling {
             match error.is_not_found() {
                 true => self.queue.remove(&pod.uid, self.now_ms()), // the pod was deleted
                 false => {
-                    self.queue.failed(&pod.uid, self.now_ms());
+                    self.unreserve(&pod.uid, claims);
                     let message = format!("running Bind plugin \"DefaultBinder\": {error}");
                     self.report_failure(pod.clone(), "SchedulerError", message, Some(String::new()), None);
                 }

@@ -51,7 +51,7 @@ pub(crate) struct Volume {
     pub(crate) name: String,
     /// Namespace, name and uid of the claim for which the volume is reserved. The uid may be empty.
     pub(crate) claim: Option<(String, String, String)>,
-    capacity_bytes: i64,
+    pub(crate) capacity_bytes: i64,
     pub(crate) class: String,
     access_modes: Vec<String>,
     volume_mode: String,

@@ -1,5 +1,6 @@
 //! A scripted API server: it answers watches, and passes every request that places a pod to the test.
 
+use apimachinery::version::Release;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use kubeclient::{Body, BoxError, LocalService, Transport, full_body};
@@ -87,7 +88,7 @@ impl Server {
     /// The same for these kinds, by plural name; the others have no objects.
     pub(super) async fn answer_all(&mut self, lists: &[(&str, &[Value])]) -> Vec<Frames> {
         let mut frames = BTreeMap::new();
-        for _ in SOURCES {
+        for _ in SOURCES.iter().filter(|(source, ..)| source.is_served_in(Release::DEFAULT)) {
             let (plural, into) = self.watches.recv().await.unwrap();
             let objects =
                 lists.iter().find(|(known, _)| *known == plural).map_or(&[][..], |(_, objects)| *objects);
@@ -145,6 +146,9 @@ async fn serve(
             Some((Ok::<_, BoxError>(http_body::Frame::data(frame.into())), frames))
         });
         return Ok(Response::new(StreamBody::new(stream).boxed_unsync()));
+    }
+    if path == ["version"] {
+        return Ok(Response::new(full_body(json!({"minor": "36"}).to_string())));
     }
     let name = path.get(5).copied().unwrap_or_default();
     let what = match (&parts.method, path.last().copied()) {
