@@ -13,8 +13,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from compare.coverage import blocks, source
-from compare.servers import ADMIN, Request, Server, Setup, free_port, programs, real_server, running
+from compare.servers import ADMIN, RELEASE, Request, Server, Setup, free_port, programs, real_server, running
 
+RELEASES = {"1.36": RELEASE, "1.37": "1.37.3"}
+COUNTS = "counts-of-histories"
 UNREACHABLE = pathlib.Path(__file__).parent.parent / "histories/unreachable.txt"
 FLAGS = ["--authorization-always-allow-paths=/healthz,/metrics", "--bind-address=127.0.0.1", "--leader-elect=false"]
 # The flags of some histories name these files.
@@ -38,12 +40,12 @@ PROGRAMS = {
 }
 
 
-def serve(program: str, flags: list[str], counts: pathlib.Path) -> None:
+def serve(release: str, program: str, flags: list[str], counts: pathlib.Path) -> None:
     """Starts kube-apiserver, and prints its port, that of the program, and the path of the latter's log.
 
     The lines `start` and `stop` of the input start and stop the program, and are printed once that is done.
     """
-    setup = Setup(flags={"enable-priority-and-fairness": "false"})
+    setup = Setup(flags={"enable-priority-and-fairness": "false"}, release=release)
     with tempfile.TemporaryDirectory() as folder, real_server(setup, pathlib.Path(folder)) as server:
         work, port = pathlib.Path(folder), free_port()
         cluster = {"server": f"https://127.0.0.1:{server.port}", "insecure-skip-tls-verify": True}
@@ -62,7 +64,7 @@ def serve(program: str, flags: list[str], counts: pathlib.Path) -> None:
             for line in sys.stdin:
                 stack.close()
                 if line == "start\n":
-                    stack.enter_context(running(programs() / program, arguments, work, counts))
+                    stack.enter_context(running(programs(release) / program, arguments, work, counts))
                     Server(port).wait(Request("GET", "/metrics"), lambda got: has_counted(str(got.body), metric), 180)
                 print(line, end="", flush=True)
 
@@ -108,6 +110,7 @@ def scopes_of(file: str, lines: list[str]) -> Iterator[set[str]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--release", choices=RELEASES, default="1.36", help="of the programs to serve")
     commands = parser.add_subparsers(dest="command", required=True)
     serving = commands.add_parser("serve")
     serving.add_argument("program", choices=PROGRAMS)
@@ -117,9 +120,10 @@ def main() -> None:
     coverage.add_argument("--scheduler", action="store_true", help="report on pkg/scheduler instead")
     coverage.add_argument("--list", action="store_true", help="also print the statements that have not run")
     arguments = parser.parse_args()
-    counts = programs() / "counts-of-histories"
+    counts = programs() / COUNTS
     if arguments.command == "serve":
-        serve(arguments.program, arguments.flags, counts / arguments.program)
+        release = RELEASES[arguments.release]
+        serve(release, arguments.program, arguments.flags, programs(release) / COUNTS / arguments.program)
     elif arguments.scheduler:
         report("k8s.io/kubernetes/pkg/scheduler", arguments.only, counts / "kube-scheduler", arguments.list)
     else:

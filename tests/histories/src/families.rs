@@ -12,6 +12,7 @@ mod disruption;
 mod endpoints;
 mod garbage;
 mod job;
+mod migration;
 mod namespace;
 mod node;
 mod pod_range;
@@ -47,12 +48,14 @@ pub(crate) const ALL: &[&Family] = &[
     &endpoints::FAMILY,
     &garbage::FAMILY,
     &job::FAMILY,
+    &migration::FAMILY,
     &namespace::FAMILY,
     &node::FAMILY,
     &pod_range::FAMILY,
     &quota::FAMILY,
     &replica_set::FAMILY,
     &resource_claim::FAMILY,
+    &resource_claim::RULED,
     &role::FAMILY,
     &scheduler::FAMILY,
     &volume_limit::FAMILY,

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+use apimachinery::version::Release;
 use kubeclient::Value;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -26,6 +27,8 @@ pub(crate) struct Family {
 pub(crate) struct Manager {
     pub(crate) name: &'static str,
     pub(crate) program: Program,
+    /// The oldest release that has its controllers.
+    pub(crate) since: Release,
     /// The value of `--controllers`, on both sides.
     pub(crate) controllers: &'static str,
     /// Further flags, for both sides. Our scheduler takes none.
@@ -58,6 +61,7 @@ pub(crate) const SCHEDULER_CONFIGURATION: &str = concat!(env!("CARGO_MANIFEST_DI
 
 pub(crate) struct Scene {
     pub(crate) namespace: String,
+    pub(crate) release: Release,
     /// Of the steps that have run.
     pub(crate) number: usize,
     random: StdRng,
@@ -67,11 +71,12 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    pub(crate) fn new(namespace: &str) -> Scene {
+    pub(crate) fn new(namespace: &str, release: Release) -> Scene {
         let seed =
             namespace.bytes().fold(0, |seed: u64, byte| seed.wrapping_mul(131).wrapping_add(byte.into()));
         Scene {
             namespace: namespace.to_owned(),
+            release,
             number: 0,
             random: StdRng::seed_from_u64(seed),
             state: Observation::new(),

@@ -27,5 +27,5 @@ mod comparison;
 mod recording;
 
 pub use check::{Report, check};
-pub use ours::{on_virtual_time, start_servers};
+pub use ours::{on_virtual_time, start_servers, start_servers_of};
 pub use recording::{Recording, read, record, record_again};

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use apimachinery::version::Release;
 use clap::Parser;
 use tracing_subscriber::EnvFilter;
 
@@ -19,6 +20,9 @@ enum Command {
         /// Histories of each family
         #[arg(long, default_value_t = 8)]
         count: u64,
+        /// Of Kubernetes
+        #[arg(long, default_value_t = Release::DEFAULT)]
+        release: Release,
     },
     /// Replays histories on our programs, and prints where they differ
     Check {
@@ -37,8 +41,8 @@ enum Command {
 fn main() -> Result<ExitCode> {
     tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env()).init();
     match Command::parse() {
-        Command::Record { folder, families, first_seed, count } => {
-            histories::record(&folder, &families, first_seed..=first_seed + count - 1)?;
+        Command::Record { folder, families, first_seed, count, release } => {
+            histories::record(&folder, &families, first_seed..=first_seed + count - 1, release)?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Check { folder, mut only, again, chance } => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use apimachinery::meta;
+use apimachinery::version::Release;
 use apimachinery::views::View;
 use apiserver::{ApiServer, User};
 use controllers::{Identities, Signer};
@@ -58,7 +59,7 @@ pub fn on_virtual_time<T: Send + 'static, F: Future<Output = Result<T>>>(
 async fn run_in_cluster(histories: Vec<History>, start_s: i64) -> Result<Vec<Recording>> {
     let manager = histories.first().context("no history")?.family.manager;
     let stop = CancellationToken::new();
-    let (_store, server) = start_servers(&stop).await?;
+    let (_store, server) = start_servers_of(histories[0].release, &stop).await?;
     let admin = client(&server, "admin", "system:masters");
     let mut side = Ours { manager, server, client: admin.clone(), running: None };
     run::run(admin, histories, start_s, &mut side).await
@@ -137,6 +138,13 @@ fn signer() -> Result<Signer> {
 }
 
 pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, ApiServer)> {
+    start_servers_of(Release::DEFAULT, stop).await
+}
+
+pub async fn start_servers_of(
+    release: Release,
+    stop: &CancellationToken,
+) -> Result<(store::Store, ApiServer)> {
     let store = store::start(store_config(), stop.clone()).await?;
     store.ready().await;
     // As the kube-apiserver that the histories were recorded on.
@@ -147,7 +155,7 @@ pub async fn start_servers(stop: &CancellationToken) -> Result<(store::Store, Ap
         disable_admission_plugins,
         service_account_signing_key_file: Some(key.path().to_owned()),
         service_account_issuers: vec!["https://kubernetes.default.svc".to_owned()],
-        ..apiserver::Config::default()
+        ..apiserver::Config::emulating(release)
     };
     let server = apiserver::start(config, store.client(), stop.clone()).await?;
     // The server looks for changes of the file while it runs.

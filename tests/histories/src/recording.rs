@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use apimachinery::version::Release;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -23,9 +24,16 @@ use crate::{families, upstream};
 pub struct Recording {
     pub family: String,
     pub(crate) seed: u64,
+    /// Of the release of Kubernetes.
+    #[serde(default = "default_minor")]
+    pub(crate) minor: u32,
     /// The wall clock's time at the start of the run, in seconds since 1970.
     pub(crate) start_s: i64,
     pub(crate) steps: Vec<RecordedStep>,
+}
+
+fn default_minor() -> u32 {
+    Release::DEFAULT.0
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -64,15 +72,20 @@ impl Recording {
     /// A history with the same steps.
     pub(crate) fn history(&self) -> Result<History> {
         let steps = self.steps.iter().map(|recorded| recorded.step.clone()).collect();
-        Ok(History { family: families::find(&self.family)?, seed: self.seed, steps: Some(steps) })
+        Ok(History {
+            family: families::find(&self.family)?,
+            seed: self.seed,
+            release: Release(self.minor),
+            steps: Some(steps),
+        })
     }
 }
 
 /// Splits histories into those that can share a cluster.
 pub(crate) fn batches(histories: Vec<History>, size_max: usize) -> Vec<Vec<History>> {
-    let mut by_manager: BTreeMap<&str, Vec<History>> = BTreeMap::new();
+    let mut by_manager: BTreeMap<(&str, Release), Vec<History>> = BTreeMap::new();
     for history in histories {
-        by_manager.entry(history.family.manager.name).or_default().push(history);
+        by_manager.entry((history.family.manager.name, history.release)).or_default().push(history);
     }
     let split = |all: &Vec<History>| {
         let count = all.len().div_ceil(all[0].family.manager.histories_max.min(size_max));
@@ -87,12 +100,17 @@ fn run_upstream(histories: Vec<History>) -> Result<Vec<Recording>> {
 }
 
 /// Generates histories with the real programs, and replaces the files of these families. No family means all.
-pub fn record(folder: &Path, families: &[String], seeds: RangeInclusive<u64>) -> Result<()> {
-    let families = match families {
-        [] => families::ALL.to_vec(),
+pub fn record(
+    folder: &Path,
+    families: &[String],
+    seeds: RangeInclusive<u64>,
+    release: Release,
+) -> Result<()> {
+    let families: Vec<_> = match families {
+        [] => families::ALL.iter().copied().filter(|family| family.manager.since <= release).collect(),
         named => named.iter().map(|name| families::find(name)).collect::<Result<_>>()?,
     };
-    let of_family = |family| seeds.clone().map(move |seed| History { family, seed, steps: None });
+    let of_family = |family| seeds.clone().map(move |seed| History { family, seed, release, steps: None });
     write(folder, &run_upstream(families.into_iter().flat_map(of_family).collect())?)
 }
 

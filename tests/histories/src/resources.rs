@@ -1,5 +1,6 @@
 //! The kinds that histories write and observe.
 
+use apimachinery::version::Release;
 use kubeclient::{Api, Client};
 
 pub(crate) struct Resource {
@@ -7,14 +8,15 @@ pub(crate) struct Resource {
     pub(crate) api_version: &'static str,
     plural: &'static str,
     is_namespaced: bool,
+    pub(crate) since: Release,
 }
 
 const fn namespaced(kind: &'static str, api_version: &'static str, plural: &'static str) -> Resource {
-    Resource { kind, api_version, plural, is_namespaced: true }
+    Resource { kind, api_version, plural, is_namespaced: true, since: Release::DEFAULT }
 }
 
 const fn cluster_wide(kind: &'static str, api_version: &'static str, plural: &'static str) -> Resource {
-    Resource { kind, api_version, plural, is_namespaced: false }
+    Resource { kind, api_version, plural, is_namespaced: false, since: Release::DEFAULT }
 }
 
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
@@ -34,6 +36,10 @@ const RESOURCES: &[Resource] = &[
     namespaced("Decision", "scheduling.binnacle.dev/v1alpha1", "decisions"),
     namespaced("Deployment", "apps/v1", "deployments"),
     cluster_wide("DeviceClass", "resource.k8s.io/v1", "deviceclasses"),
+    Resource {
+        since: Release(37),
+        ..cluster_wide("DeviceTaintRule", "resource.k8s.io/v1", "devicetaintrules")
+    },
     namespaced("EndpointSlice", "discovery.k8s.io/v1", "endpointslices"),
     namespaced("Endpoints", "v1", "endpoints"),
     namespaced("Event", "v1", "events"),
@@ -62,6 +68,10 @@ const RESOURCES: &[Resource] = &[
     cluster_wide("ServiceCIDR", "networking.k8s.io/v1", "servicecidrs"),
     namespaced("StatefulSet", "apps/v1", "statefulsets"),
     cluster_wide("StorageClass", "storage.k8s.io/v1", "storageclasses"),
+    Resource {
+        since: Release(37),
+        ..cluster_wide("StorageVersionMigration", "storagemigration.k8s.io/v1", "storageversionmigrations")
+    },
     cluster_wide("ValidatingAdmissionPolicy", ADMISSION, "validatingadmissionpolicies"),
     cluster_wide("ValidatingAdmissionPolicyBinding", ADMISSION, "validatingadmissionpolicybindings"),
     cluster_wide("VolumeAttachment", "storage.k8s.io/v1", "volumeattachments"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
+use apimachinery::version::Release;
 use apimachinery::views::View;
 use apimachinery::views::corev1::{Event, Pod};
 use apimachinery::views::storagev1::VolumeAttachment;
@@ -37,6 +38,7 @@ const SETUP_TIME: Duration = Duration::from_secs(2);
 pub(crate) struct History {
     pub(crate) family: &'static Family,
     pub(crate) seed: u64,
+    pub(crate) release: Release,
     /// `None`: the family's generator makes them.
     pub(crate) steps: Option<VecDeque<Step>>,
 }
@@ -77,11 +79,17 @@ pub(crate) async fn run(
     start_s: i64,
     side: &mut impl Side,
 ) -> Result<Vec<Recording>> {
-    let manager = histories.first().context("no history")?.family.manager;
+    let &History { family: Family { manager, .. }, release, .. } = histories.first().context("no history")?;
     let start = |history: History| {
         let family = history.family.name.to_owned();
-        let recording = Recording { family, seed: history.seed, start_s, steps: Vec::new() };
-        Running { history, scene: Scene::new(&recording.name()), recording, state: Observation::new() }
+        let recording =
+            Recording { family, seed: history.seed, minor: release.0, start_s, steps: Vec::new() };
+        Running {
+            history,
+            scene: Scene::new(&recording.name(), release),
+            recording,
+            state: Observation::new(),
+        }
     };
     let mut all: Vec<Running> = histories.into_iter().map(start).collect();
     let observers = all.iter().map(|each| (each.recording.name(), Observer::new(start_s))).collect();
@@ -94,7 +102,7 @@ pub(crate) async fn run(
         request.send(&cluster.client, "").await?;
     }
     sleep(SETUP_TIME).await;
-    let _watches = cluster.watch(manager);
+    let _watches = cluster.watch(manager, release);
     side.set_running(true).await?;
     cluster.wait_for_rest(side).await?;
     match manager.program {
@@ -102,7 +110,7 @@ pub(crate) async fn run(
         Program::Scheduler => {
             for each in &mut all {
                 cluster.run_together(std::slice::from_mut(each), side).await?;
-                for kind in ["Pod", "Node", "ResourceSlice", "DeviceClass"] {
+                for kind in ["Pod", "Node", "ResourceSlice", "DeviceClass", "DeviceTaintRule"] {
                     for object in objects(&each.state, kind) {
                         Request::removal(kind, object).send(&cluster.client, "").await?;
                     }
@@ -186,9 +194,10 @@ impl Cluster {
         work(self.observers.lock().get_mut(history).expect("each history has an observer"))
     }
 
-    fn watch(self: &Arc<Self>, manager: &Manager) -> JoinSet<()> {
+    fn watch(self: &Arc<Self>, manager: &Manager, release: Release) -> JoinSet<()> {
         let mut watches = JoinSet::new();
-        for &kind in manager.kinds.iter().chain(&["Event"]) {
+        let served = manager.kinds.iter().filter(|kind| Resource::of(kind).since <= release);
+        for &kind in served.chain(&["Event"]) {
             let api = Resource::of(kind).api(&self.client, "");
             let mut informer = Informer::start(api, InformerOptions::default(), CancellationToken::new());
             let cluster = self.clone();

@@ -21,12 +21,13 @@ const LOOKS_MAX: usize = 5;
 /// Runs histories of one manager in a new cluster.
 pub(crate) fn run(histories: Vec<History>) -> Result<Vec<Recording>> {
     let manager = histories.first().context("no history")?.family.manager;
+    let release = histories[0].release.to_string();
     let (program, flag) = match manager.program {
         Program::Controllers => ("kube-controller-manager", format!("--controllers={}", manager.controllers)),
         Program::Scheduler => ("kube-scheduler", format!("--config={SCHEDULER_CONFIGURATION}")),
     };
     let mut programs = Command::new("python3")
-        .args([STARTER, "serve", program, "--", &flag])
+        .args([STARTER, "--release", &release, "serve", program, "--", &flag])
         .args(manager.flags)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

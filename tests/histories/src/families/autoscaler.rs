@@ -2,6 +2,7 @@
 //!
 //! Steps take other times on the two sides, so windows and periods either end at once or outlast the run.
 
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -19,6 +20,7 @@ const TARGET: &str = "StatefulSet";
 const AUTOSCALING: Manager = Manager {
     name: "autoscaling",
     program: Program::Controllers,
+    since: Release::DEFAULT,
     controllers: "horizontalpodautoscaling,statefulset,garbagecollector",
     flags: &["--horizontal-pod-autoscaler-sync-period=1s"],
     restarts: &[],
@@ -99,6 +101,7 @@ fn generate_with(scene: &mut Scene, steps_without_behavior: usize) {
             let behavior = json!({"scaleUp": rules(scene), "scaleDown": rules(scene)});
             change_spec(scene, KIND, json!({"behavior": behavior}));
         }
+        2..=4 if scene.release >= Release(37) => scale_to_zero(scene),
         2..=7 => {
             let ordinal = scene.below(scene.all("Pod").len() + 1);
             measure_pod(scene, ordinal);
@@ -127,6 +130,17 @@ fn generate_with(scene: &mut Scene, steps_without_behavior: usize) {
     }
 }
 
+/// The queue empties, or fills again.
+fn scale_to_zero(scene: &mut Scene) {
+    let target = scene
+        .one_of(json!([{"type": "Value", "value": "10"}, {"type": "AverageValue", "averageValue": "10"}]));
+    let metrics = json!([{"type": "External", "external": {"metric": {"name": "queue"}, "target": target}}]);
+    change_spec(scene, KIND, json!({"minReplicas": 0, "metrics": metrics}));
+    scene.then();
+    let length = scene.pick(&["0", "0", "0", "21"]);
+    set_queue(scene, length);
+}
+
 fn create_target(scene: &mut Scene) {
     let mut set = workload(json!({"replicas": 2, "podManagementPolicy": "Parallel"}));
     let requests = json!({"requests": {"cpu": "100m", "memory": "64Mi"}});
@@ -153,7 +167,12 @@ fn measure_pod(scene: &mut Scene, ordinal: usize) {
 }
 
 fn measure_queue(scene: &mut Scene) {
-    let object = json!({"metricName": "queue", "timestamp": "<t-60>", "value": scene.pick(&["0", "3", "5", "10", "21", "45"])});
+    let length = scene.pick(&["0", "3", "5", "10", "21", "45"]);
+    set_queue(scene, length);
+}
+
+fn set_queue(scene: &mut Scene, length: &str) {
+    let object = json!({"metricName": "queue", "timestamp": "<t-60>", "value": length});
     scene.send([Request::with_object(Verb::Apply, "ExternalMetricValue", "one", object)]);
 }
 

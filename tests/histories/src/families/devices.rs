@@ -6,6 +6,7 @@ mod claims;
 mod slices;
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -18,7 +19,7 @@ pub(super) const FAMILY: Family = Family { name: "devices", manager: &MANAGER, s
 
 const MANAGER: Manager = Manager {
     name: "devices",
-    kinds: &[CLASS, "Node", "Pod", CLAIM, SLICE],
+    kinds: &[CLASS, "Node", "Pod", CLAIM, SLICE, RULE],
     setup: Vec::new,
     blur,
     ..scheduler::MANAGER
@@ -26,6 +27,7 @@ const MANAGER: Manager = Manager {
 
 const CLAIM: &str = "ResourceClaim";
 const CLASS: &str = "DeviceClass";
+const RULE: &str = "DeviceTaintRule";
 const SLICE: &str = "ResourceSlice";
 /// A class provides it, and some nodes offer it themselves.
 const EXTENDED: &str = "example.com/gpu";
@@ -96,6 +98,9 @@ fn create_cluster(scene: &mut Scene) {
         slices::create_local(scene, &name);
     }
     slices::create_shared(scene);
+    if scene.release >= Release(37) {
+        toggle_rule(scene);
+    }
     for class in ["gpu", "nic", "any"] {
         claims::create_class(scene, class);
     }
@@ -179,6 +184,9 @@ fn remove_pod(scene: &mut Scene, pod: &Value) {
 }
 
 fn change(scene: &mut Scene, placed: &[Value]) {
+    if scene.release >= Release(37) && scene.chance(40) {
+        return toggle_rule(scene);
+    }
     match scene.below(10) {
         0..=4 if !placed.is_empty() => {
             let pod = scene.pick(placed);
@@ -192,4 +200,17 @@ fn change(scene: &mut Scene, placed: &[Value]) {
         }
         _ => slices::change(scene),
     }
+}
+
+fn toggle_rule(scene: &mut Scene) {
+    let name = format!("{}-r{}", scene.namespace.clone(), scene.below(2));
+    if scene.get(RULE, &name).is_some() {
+        return scene.delete(RULE, &name, "Background");
+    }
+    let pool = format!("{}-n0", scene.namespace);
+    let selector = scene.one_of(json!([null, {}, {"driver": slices::GPU}, {"pool": pool}, {"device": "a0"},
+        {"driver": slices::NIC, "device": "n0"}]));
+    let taint = json!({"key": "worn", "value": scene.pick(&["some", "all"]), "timeAdded": "<t-100>",
+        "effect": scene.pick(&["NoSchedule", "NoExecute", "None"])});
+    scene.create(RULE, &name, json!({"spec": {"deviceSelector": selector, "taint": taint}}));
 }

@@ -3,6 +3,7 @@
 //! The generator stands in for the scheduler and for the driver.
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -13,10 +14,18 @@ use crate::step::{EVERYTHING, Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "resource-claim", manager: &MANAGER, steps: 36, generate };
 
+/// Pods get devices, and then one rule taints them.
+pub(super) const RULED: Family = Family {
+    name: "taint-rule",
+    manager: &Manager { since: Release(37), ..MANAGER },
+    steps: 20,
+    generate: generate_ruled,
+};
+
 const MANAGER: Manager = Manager {
     name: "resource-claim",
     controllers: "resourceclaim-controller,device-taint-eviction-controller,garbagecollector",
-    kinds: &["Pod", CLAIM, TEMPLATE, SLICE],
+    kinds: &["Pod", CLAIM, TEMPLATE, SLICE, RULE],
     setup: workloads::refusal_policy,
     blur,
     quiet_ms: 600,
@@ -29,6 +38,9 @@ const MANAGER: Manager = Manager {
 const CLAIM: &str = "ResourceClaim";
 const TEMPLATE: &str = "ResourceClaimTemplate";
 const SLICE: &str = "ResourceSlice";
+const RULE: &str = "DeviceTaintRule";
+/// The end of the name of the rule whose status is compared, in the last step. It is written every ten seconds.
+const LAST: &str = "-last";
 const DRIVER: &str = "gpu.example.com";
 const DEVICES: [&str; 2] = ["a", "b"];
 const PROTECTION: &str = "resource.kubernetes.io/delete-protection";
@@ -41,6 +53,9 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
         if let Some(Value::Array(items)) = value.pointer_mut(list) {
             items.sort_by_key(|item| item["name"].to_string());
         }
+    }
+    if key.starts_with(RULE) && !key.ends_with(LAST) && value.is_object() {
+        value["status"] = Value::Null;
     }
     (!key.contains(SLOW) || !key.ends_with("Cancelling deletion")).then_some((key, value))
 }
@@ -55,6 +70,7 @@ fn generate(scene: &mut Scene) {
         return create_claim(scene, "shared");
     }
     match scene.below(24) {
+        10..=12 if scene.release >= Release(37) => change_rule(scene),
         0..=3 if scene.all("Pod").len() < 4 => create_pod(scene),
         0..=9 => allocate(scene),
         10..=14 => taint(scene),
@@ -97,6 +113,22 @@ fn generate(scene: &mut Scene) {
             let Some(pod) = scene.any("Pod", |_| true) else { return };
             delete_pod(scene, &pod);
         }
+    }
+}
+
+fn generate_ruled(scene: &mut Scene) {
+    if scene.number == 0 {
+        create_template(scene, "second");
+        return generate(scene);
+    }
+    if scene.number + 1 >= RULED.steps {
+        create_rule(scene, &format!("{}{LAST}", scene.namespace));
+        return scene.wait_s(22);
+    }
+    match scene.below(10) {
+        _ if scene.all("Pod").len() < 3 => create_pod(scene),
+        0 => create_pod(scene),
+        _ => allocate(scene),
     }
 }
 
@@ -209,4 +241,27 @@ fn taint(scene: &mut Scene) {
             );
         }
     }
+}
+
+fn change_rule(scene: &mut Scene) {
+    let name = format!("{}-r{}", scene.namespace.clone(), scene.below(2));
+    match scene.get(RULE, &name) {
+        None => create_rule(scene, &name),
+        Some(_) if scene.chance(50) => scene.delete(RULE, &name, "Background"),
+        Some(_) => {
+            // Without another time, the API server would take the present.
+            let taint = json!({"effect": scene.pick(&["NoExecute", "None"]), "timeAdded": format!("<t-{}>", 4000 + scene.number)});
+            scene.patch(RULE, &name, json!({"spec": {"taint": taint}}));
+        }
+    }
+}
+
+fn create_rule(scene: &mut Scene, name: &str) {
+    let taint = json!({"key": scene.pick(&["hot", "worn"]), "value": "yes", "timeAdded": "<t-5000>",
+        "effect": scene.pick(&["NoExecute", "NoExecute", "NoExecute", "NoSchedule", "None", "None"])});
+    let selector = scene.maybe(92, |scene| {
+        json!({"pool": scene.namespace.clone(), "device": scene.one_of(json!([null, null, "a", "b"])),
+            "driver": scene.one_of(json!([null, null, null, DRIVER, DRIVER, "other.example.com"]))})
+    });
+    scene.create(RULE, name, json!({"spec": {"deviceSelector": selector, "taint": taint}}));
 }

@@ -1,5 +1,6 @@
 //! A StatefulSet, mostly with claims.
 
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -149,6 +150,10 @@ fn delete_set(scene: &mut Scene, set: &Value) {
 fn strategy(scene: &mut Scene) -> Value {
     let partition = scene.pick(&[0, 0, 1, 2, 5]);
     match scene.below(6) {
+        2..=4 if scene.release >= Release(37) => {
+            let limit = scene.one_of(json!([1, 2, 3, "50%"]));
+            json!({"type": "RollingUpdate", "rollingUpdate": {"partition": partition, "maxUnavailable": limit}})
+        }
         0 => json!({"type": "OnDelete", "rollingUpdate": null}),
         1 if !is_refusing(scene) => json!({"type": "RollingUpdate", "rollingUpdate": null}),
         _ => json!({"type": "RollingUpdate", "rollingUpdate": {"partition": partition}}),

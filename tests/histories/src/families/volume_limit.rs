@@ -3,6 +3,7 @@
 //! No controller runs, so the generator binds the claims. At most one pod waits.
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -10,7 +11,7 @@ use super::scheduler::{self, WAITED, is_placed};
 use super::volume::{CLAIM, VOLUME};
 use super::workloads::{containers, name_of};
 use crate::family::{Family, Manager, Scene};
-use crate::step::Request;
+use crate::step::{Request, Verb};
 
 pub(super) const FAMILY: Family = Family { name: "volume-limit", manager: &MANAGER, steps: 20, generate };
 
@@ -28,12 +29,20 @@ const PLUGINS: [(&str, &str); 7] = [
     ("vsphere-volume", "csi.vsphere.vmware.com"),
 ];
 const CLAIMS: usize = 4;
+/// The label of a node that has its CSINode.
+const INSTALLED: &str = "installed";
 
 fn generate(scene: &mut Scene) {
     if scene.number == 0 {
         return create_cluster(scene);
     }
     let (placed, waiting): (Vec<_>, Vec<_>) = scene.all("Pod").into_iter().partition(is_placed);
+    if scene.number > 3
+        && waiting.iter().all(|pod| meta::of(pod).annotation(WAITED).is_some())
+        && scene.get("Node", &scene.namespace).is_some_and(|node| meta::of(&node).label(INSTALLED).is_none())
+    {
+        return install_driver(scene);
+    }
     let leaves = match waiting.first() {
         Some(pod) if meta::of(pod).annotation(WAITED).is_none() => {
             scene.patch("Pod", name_of(pod), json!({"metadata": {"annotations": {WAITED: ""}}}));
@@ -61,8 +70,13 @@ fn create_cluster(scene: &mut Scene) {
         &node,
         json!({"status": {"allocatable": {"cpu": "1", "memory": "1Gi", "pods": "99"}}}),
     );
-    let limit = json!({"name": driver, "nodeID": node, "allocatable": {"count": 1 + scene.below(3)}});
-    scene.create("CSINode", &node, json!({"spec": {"drivers": [limit]}}));
+    if scene.release >= Release(37) {
+        let spec = json!({"preventPodSchedulingIfMissing": scene.chance(80)});
+        scene.send([Request::with_object(Verb::Apply, "CSIDriver", driver, json!({"spec": spec}))]);
+    }
+    if scene.release < Release(37) || scene.chance(30) {
+        install_driver(scene);
+    }
     let provisioner = scene.pick(&[
         format!("kubernetes.io/{plugin}"),
         format!("kubernetes.io/{plugin}"),
@@ -88,6 +102,13 @@ fn create_cluster(scene: &mut Scene) {
             scene.create("VolumeAttachment", &name, json!({"spec": spec}));
         }
     }
+}
+
+fn install_driver(scene: &mut Scene) {
+    let (node, driver) = (scene.namespace.clone(), plugin(scene).1);
+    let limit = json!({"name": driver, "nodeID": node, "allocatable": {"count": 1 + scene.below(3)}});
+    scene.create("CSINode", &node, json!({"spec": {"drivers": [limit]}}));
+    scene.patch("Node", &node, json!({"metadata": {"labels": {INSTALLED: ""}}}));
 }
 
 /// One of six disks, for a pod or a PersistentVolume.

@@ -1,6 +1,7 @@
 //! What happens to all workloads: their pods start and fail, their writes are refused, they are deleted.
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -29,6 +30,7 @@ const OWNERS: [&str; 8] = [
 pub(super) const MANAGER: Manager = Manager {
     name: "workloads",
     program: Program::Controllers,
+    since: Release::DEFAULT,
     controllers: "replicaset,replicationcontroller,deployment,statefulset,daemonset,job,cronjob,ttl-after-finished,\
                   disruption,garbagecollector",
     flags: &[],

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use apimachinery::version::Release;
 use apiserver::User;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use histories::{on_virtual_time, start_servers};
+use histories::{on_virtual_time, start_servers, start_servers_of};
 use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -22,7 +23,7 @@ use crate::start_controllers;
 
 const REPLICAS: usize = 20;
 
-/// What watches of pods do.
+/// What the watches of one resource do.
 #[derive(Clone, Copy, PartialEq)]
 enum Watches {
     Deliver,
@@ -46,7 +47,7 @@ async fn hold_back_then(afterwards: Watches) -> Result<()> {
     let (_store, server) = start_servers(&stop).await?;
     let direct = server.local(User::new("admin", &["system:masters", "system:authenticated"]));
     let (watches, created) = (watch::Sender::new(Watches::Deliver), Arc::new(AtomicUsize::new(0)));
-    let disturbed = disturbed(direct.clone(), watches.subscribe(), created.clone());
+    let disturbed = disturbed(direct.clone(), "/pods", watches.subscribe(), created.clone());
     start_controllers("replicaset-controller", Client::new(Transport::local(disturbed), "controllers"), stop)
         .await?;
 
@@ -68,18 +69,52 @@ async fn hold_back_then(afterwards: Watches) -> Result<()> {
     Ok(())
 }
 
-/// The API server as the controllers see it. Counts the pods that they create.
+#[test]
+fn from_1_37_on_a_node_is_lost_only_if_the_server_has_no_newer_lease() -> Result<()> {
+    on_virtual_time(1_800_000_000, 1, || async {
+        let stop = CancellationToken::new();
+        let (_store, server) = start_servers_of(Release(37), &stop).await?;
+        let direct = server.local(User::new("admin", &["system:masters", "system:authenticated"]));
+        let client = Client::new(Transport::local(direct.clone()), "test");
+        let nodes = client.api("", "v1", "nodes");
+        let leases = client.api("coordination.k8s.io", "v1", "leases").namespace("kube-node-lease");
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        nodes.create(&json!({"metadata": {"name": "a"}, "status": ready})).await?;
+        let watches = watch::Sender::new(Watches::Deliver);
+        let disturbed = disturbed(direct, "/v1/leases", watches.subscribe(), Arc::default());
+        start_controllers("nodelifecycle", Client::new(Transport::local(disturbed), "controllers"), stop)
+            .await?;
+        let mut lease = leases.create(&json!({"metadata": {"name": "a"}})).await?;
+        sleep(Duration::from_secs(1)).await;
+
+        watches.send_replace(Watches::Hold);
+        for second in 10..20 {
+            lease["spec"]["renewTime"] = json!(format!("2027-01-15T08:00:{second}.000000Z"));
+            lease = leases.update(&lease).await?;
+            sleep(Duration::from_secs(10)).await;
+        }
+        assert_eq!(nodes.get("a").await?["status"]["conditions"][0]["status"], "True");
+
+        watches.send_replace(Watches::Deliver);
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(nodes.get("a").await?["status"]["conditions"][0]["status"], "Unknown");
+        Ok(())
+    })
+}
+
+/// The API server as the controllers see it. Counts the objects of `resource` that they create.
 fn disturbed(
     server: LocalService,
+    resource: &'static str,
     watches: watch::Receiver<Watches>,
     created: Arc<AtomicUsize>,
 ) -> LocalService {
     LocalService::new(tower::service_fn(move |request: Request<Body>| {
         let (server, watches) = (server.clone(), watches.clone());
-        let is_of_pods = request.uri().path().ends_with("/pods");
-        created.fetch_add(usize::from(is_of_pods && request.method() == Method::POST), Ordering::Relaxed);
+        let is_disturbed = request.uri().path().ends_with(resource);
+        created.fetch_add(usize::from(is_disturbed && request.method() == Method::POST), Ordering::Relaxed);
         let asks = |option: &str| request.uri().query().is_some_and(|query| query.contains(option));
-        let (is_watch, lists) = (is_of_pods && asks("watch=true"), asks("sendInitialEvents=true"));
+        let (is_watch, lists) = (is_disturbed && asks("watch=true"), asks("sendInitialEvents=true"));
         let has_expired = *watches.borrow() == Watches::Expire;
         // Boxed here, because the compiler cannot prove inside an async block that the call is `Send`.
         let sent = server.oneshot(request).boxed();

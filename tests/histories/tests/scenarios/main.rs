@@ -5,6 +5,8 @@ mod autoscaler_targets;
 mod credentials;
 mod deleted_node;
 mod late_watch;
+mod newest_release;
+mod refused_binding;
 mod unseen_owner;
 
 use std::time::Duration;

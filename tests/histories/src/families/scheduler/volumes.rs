@@ -1,6 +1,7 @@
 //! Random volumes and claims, and a stand-in for the volume controller and the provisioner.
 
 use apimachinery::meta;
+use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
@@ -24,8 +25,13 @@ pub(super) fn create(scene: &mut Scene) {
         let object = json!({"provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer", "allowedTopologies": topologies});
         scene.create("StorageClass", &named(scene, class), object);
     }
+    // From 1.37 on nodes are scored by any capacity that they reach, so none has two.
+    let others = match scene.release >= Release(37) {
+        true => json!({"matchExpressions": [{"key": ZONE, "operator": "NotIn", "values": ["a"]}]}),
+        false => json!({}),
+    };
     for (name, topology) in
-        [("zone", json!({"matchLabels": {ZONE: "a"}})), ("all", scene.one_of(json!([{}, {}, null])))]
+        [("zone", json!({"matchLabels": {ZONE: "a"}})), ("all", scene.one_of(json!([others, others, null])))]
     {
         let capacity = json!({"storageClassName": named(scene, "made"), "nodeTopology": topology,
             "capacity": scene.pick(&["2Gi", "9Gi"]), "maximumVolumeSize": scene.chance(30).then_some("1Gi")});
