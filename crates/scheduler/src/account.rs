@@ -57,7 +57,7 @@ pub async fn account(client: &Client, pod: &Value, revision: &str) -> Result<Acc
     let mut unplaced = pod.clone();
     corev1::PodMut::of(&mut unplaced).spec().node_name().remove();
     let placed_on = corev1::Pod::of(pod).spec().node_name();
-    Ok(explain(&Pod::parse(Arc::new(unplaced)), placed_on, &state))
+    Ok(explain(&Pod::parse(Arc::new(unplaced), state.release), placed_on, &state))
 }
 
 fn explain(pod: &Pod, placed_on: &str, state: &Snapshot) -> Account {

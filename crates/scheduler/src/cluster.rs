@@ -54,7 +54,7 @@ static NO_LABELS: Labels = Labels::new();
 
 impl Cluster {
     pub(crate) fn of_release(release: Release) -> Cluster {
-        Cluster { release, ..Cluster::default() }
+        Cluster { release, devices: Devices::of_release(release), ..Cluster::default() }
     }
 
     /// Updates the order of the nodes after changes. Call it before `nodes`.

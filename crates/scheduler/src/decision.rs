@@ -118,7 +118,7 @@ mod tests {
     use crate::cluster::Cluster;
     use crate::cycle::Attempt;
     use crate::profile::Profile;
-    use crate::testing::items;
+    use crate::testing::{items, parsed};
 
     fn decide(nodes: usize, cpu: &str) -> Value {
         let mut cluster = Cluster::default();
@@ -131,7 +131,7 @@ mod tests {
         cluster.update_node_order();
         let object = json!({"metadata": {"name": "app", "namespace": "default", "uid": "u1"},
             "spec": {"containers": [{"resources": {"requests": {"cpu": cpu, "memory": "1Gi"}}}]}});
-        let (pod, profile) = (Pod::parse(Arc::new(object)), Profile::new("default-scheduler"));
+        let (pod, profile) = (parsed(&object), Profile::new("default-scheduler"));
         let mut attempt = Attempt::start(&profile, &pod, &cluster, 0);
         attempt.score();
         let cycle = attempt.choose(|_| 0).unwrap_or_else(|| attempt.record(attempt.give_up(None)));

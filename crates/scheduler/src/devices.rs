@@ -18,6 +18,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use apimachinery::version::Release;
 use apimachinery::views::{View, ViewMut, corev1, resourcev1};
 use apimachinery::{Value, meta};
 use placement::{NodeSelector, Taint};
@@ -33,6 +34,7 @@ use usage::{Usage, Used};
 
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
+    release: Release,
     /// By namespace and name.
     claims: BTreeMap<Key, Arc<DeviceClaim>>,
     assumed: BTreeMap<Key, Assumed>,
@@ -261,6 +263,10 @@ fn version(object: &Value) -> u64 {
 }
 
 impl Devices {
+    pub(crate) fn of_release(release: Release) -> Devices {
+        Devices { release, ..Devices::default() }
+    }
+
     pub(crate) fn apply(&mut self, kind: DeviceKind, object: &Arc<Value>) -> ClaimChange {
         match kind {
             DeviceKind::Claim => return self.apply_claim(DeviceClaim::parse(object)),

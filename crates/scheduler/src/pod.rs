@@ -7,6 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use apimachinery::Value;
+use apimachinery::version::Release;
 use apimachinery::views::{View, corev1};
 use kubeclient::ObjectText;
 use placement::{NodeSelector, PreferredTerm, Taint, Toleration};
@@ -70,7 +71,8 @@ pub(crate) struct HostPort {
 }
 
 impl Pod {
-    pub(crate) fn parse(object: Arc<Value>) -> Pod {
+    /// `release` decides what a pod counts with during a resize.
+    pub(crate) fn parse(object: Arc<Value>, release: Release) -> Pod {
         let pod = corev1::Pod::of(&object);
         let (meta, spec, status) = (pod.metadata(), pod.spec(), pod.status());
         let affinity = spec.affinity();
@@ -91,7 +93,7 @@ impl Pod {
             deleting,
             preempted: deleting && status.conditions().iter().any(is_preemption),
             scheduling_gates: spec.scheduling_gates().iter().map(|gate| gate.name().to_owned()).collect(),
-            requests: Requests::of(pod),
+            requests: Requests::of(pod, release),
             host_ports: host_ports(spec),
             tolerations: spec.tolerations().iter().map(Toleration::of).collect(),
             node_selector: NodeSelector::of_pod(spec),
@@ -201,8 +203,11 @@ mod tests {
     #[test]
     fn demands_differ_only_in_what_the_rejecting_plugins_look_at() {
         let pod = |app: &str, cpu: &str| {
-            Pod::parse(Arc::new(json!({"metadata": {"name": app, "labels": {"app": app}},
-                "spec": {"containers": [{"resources": {"requests": {"cpu": cpu}}}]}})))
+            Pod::parse(
+                Arc::new(json!({"metadata": {"name": app, "labels": {"app": app}},
+                "spec": {"containers": [{"resources": {"requests": {"cpu": cpu}}}]}})),
+                Release::DEFAULT,
+            )
         };
         let same = |left: &Pod, right: &Pod, by: &str| left.demands(&[by]) == right.demands(&[by]);
         let (web, db, large) = (pod("web", "1"), pod("db", "1"), pod("web", "2"));

@@ -8,6 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::version::Release;
+
 use crate::cluster::DisruptionBudget;
 use crate::cycle::{Attempt, Nomination, Outcome, PreparedPlugin, join_counts, passes};
 use crate::node::Node;
@@ -158,14 +160,25 @@ impl Attempt<'_> {
             let post_filter = self.post_filter("DynamicResources");
             let text =
                 post_filter.as_ref().map_or("no new claims to deallocate", |post_filter| post_filter.text);
-            reasons.extend(has_dynamic_resources.then(|| text.to_owned()));
             deallocated = post_filter.and_then(|post_filter| post_filter.deallocated);
+            let reports_only_actions = self.cluster.release >= Release(37);
+            if has_dynamic_resources && (deallocated.is_some() || !reports_only_actions) {
+                reasons.push(text.to_owned());
+            }
             match search {
                 None => clears_nomination = !has_dynamic_resources,
                 Some(Search::Candidates(candidates)) => {
                     nomination = pick(candidates)
                         .map(|candidate| Nomination { node: candidate.node, victims: candidate.victims });
                     reasons.clear();
+                    if let Some(Nomination { node, victims }) = &nomination
+                        && reports_only_actions
+                    {
+                        reasons.push(format!(
+                            "preemption: found a potential placement for pod on node {node}, preempting {} victims",
+                            victims.len()
+                        ));
+                    }
                     clears_nomination = false;
                 }
                 Some(Search::Nothing { why, keeps_nomination }) => {

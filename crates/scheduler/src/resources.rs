@@ -6,7 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::views::{self, Map, View, corev1};
+use apimachinery::version::Release;
+use apimachinery::views::{self, Map, corev1};
+
+use resize::Resize;
+
+mod resize;
 
 /// Requests that are assumed for scoring if a container has none.
 const DEFAULTS: [(&str, i64); 2] = [("cpu", 100), ("memory", DEFAULT_MEMORY_BYTES)];
@@ -98,79 +103,45 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn of<'a>(pod: corev1::Pod<'a>) -> Requests {
+    pub(crate) fn of(pod: corev1::Pod<'_>, release: Release) -> Requests {
         let (spec, status) = (pod.spec(), pod.status());
-        let pending = status.conditions().iter().find(|condition| condition.type_() == "PodResizePending");
-        let is_infeasible = pending.is_some_and(|condition| condition.reason() == "Infeasible");
-        let statuses = status.container_statuses().iter().chain(status.init_container_statuses());
-        let mut statuses: BTreeMap<&str, _> = statuses.map(|status| (status.name(), status)).collect();
-        for container in spec.init_containers().iter().filter(|container| !is_sidecar(*container)) {
-            statuses.remove(container.name());
-        }
-        let of_container = |container: corev1::Container<'a>| {
-            let status = statuses.get(container.name());
-            let reported = status.map(|status| (status.resources(), status.allocated_resources()));
-            Stated::new(container.resources(), reported, is_infeasible)
-        };
+        let resize = Resize::of(pod, release);
+        let is_of_whole = |name: &&str| matches!(*name, "cpu" | "memory") || name.starts_with("hugepages-");
+        let whole =
+            resize.largest_of(spec.resources(), Some((status.resources(), status.allocated_resources())));
         // These replace the requests of the containers.
-        let names_of_whole = spec.resources().requests().keys();
-        let names_of_whole: Vec<&str> = names_of_whole
-            .filter(|name| matches!(*name, "cpu" | "memory") || name.starts_with("hugepages-"))
-            .collect();
-        let reported = Some((status.resources(), status.allocated_resources()));
-        let whole = Stated::new(spec.resources(), reported, is_infeasible).largest();
+        let mut names_of_whole: Vec<&str> = spec.resources().requests().keys().filter(is_of_whole).collect();
+        if release >= Release(37) && !names_of_whole.is_empty() {
+            names_of_whole = whole.names().filter(is_of_whole).collect();
+        }
+        let whole = whole.largest();
         let total = |has_default: &dyn Fn(&str) -> bool, names_of_whole: &[&str]| {
             let defaults: Vec<_> = DEFAULTS.into_iter().filter(|(name, _)| has_default(name)).collect();
-            let mut total = containers(spec, |container| {
-                let stated = of_container(container);
-                let mut resources = stated.largest();
-                let missing = defaults.iter().filter(|(name, _)| !stated.has(name));
-                missing.for_each(|(name, amount)| resources.set(name, *amount));
-                resources
-            });
+            let mut total = resize.reported.largest();
+            for stage in resize.stages {
+                total.raise_to(&containers(spec, |container| {
+                    let stated = resize.stated(container, *stage);
+                    let mut resources = stated.largest();
+                    let missing = defaults.iter().filter(|(name, _)| !stated.has(name));
+                    missing.for_each(|(name, amount)| resources.set(name, *amount));
+                    resources
+                }));
+            }
             names_of_whole.iter().for_each(|name| total.set(name, whole.get(name)));
             total.add(&Resources::from_list(spec.overhead()));
             total
         };
         // Beside requests of the whole pod, a default is used only for a resource that nothing states.
         let is_unstated = |name: &str| {
+            let states =
+                |container| resize.stages.iter().any(|stage| resize.stated(container, *stage).has(name));
             let mut all = spec.containers().iter().chain(spec.init_containers());
-            !spec.overhead().contains_key(name) && !all.any(|container| of_container(container).has(name))
+            !spec.overhead().contains_key(name) && !resize.reported.has(name) && !all.any(states)
         };
         let scored = total(&|_| true, &[]);
         let scored_on_node =
             if names_of_whole.is_empty() { scored.clone() } else { total(&is_unstated, &names_of_whole) };
         Requests { needed: total(&|_| false, &names_of_whole), scored, scored_on_node }
-    }
-}
-
-/// The requests of a container or a whole pod: those of its spec, and those that its node has applied and allocated.
-/// They differ during a resize.
-struct Stated<'a>([Option<ResourceList<'a>>; 3]);
-
-impl<'a> Stated<'a> {
-    /// The spec does not count if the node has found the resize infeasible.
-    fn new(
-        spec: corev1::ResourceRequirements<'a>,
-        reported: Option<(corev1::ResourceRequirements<'a>, ResourceList<'a>)>,
-        is_infeasible: bool,
-    ) -> Stated<'a> {
-        Stated(match reported.filter(|(applied, _)| applied.is_set()) {
-            None => [Some(spec.requests()), None, None],
-            Some((applied, allocated)) => {
-                [(!is_infeasible).then(|| spec.requests()), Some(applied.requests()), Some(allocated)]
-            }
-        })
-    }
-
-    fn has(&self, name: &str) -> bool {
-        self.0.iter().flatten().any(|list| list.contains_key(name))
-    }
-
-    fn largest(&self) -> Resources {
-        let mut largest = Resources::default();
-        self.0.iter().flatten().for_each(|list| largest.raise_to(&Resources::from_list(*list)));
-        largest
     }
 }
 
@@ -203,12 +174,13 @@ fn containers<'a>(spec: corev1::PodSpec<'a>, of: impl Fn(corev1::Container<'a>) 
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::views::View;
     use serde_json::{Value, json};
 
     use super::*;
 
     fn of(spec: Value) -> Requests {
-        Requests::of(View::of(&json!({"spec": spec})))
+        Requests::of(View::of(&json!({"spec": spec})), Release::DEFAULT)
     }
 
     #[test]
@@ -244,7 +216,16 @@ mod tests {
     fn a_pod_that_shrinks_counts_with_what_its_node_still_holds_for_it() {
         let pod = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "1"}}}]},
             "status": {"containerStatuses": [{"name": "c", "resources": {}, "allocatedResources": {"cpu": "2"}}]}});
-        assert_eq!(Requests::of(View::of(&pod)).needed.milli_cpu, 2000);
+        assert_eq!(Requests::of(View::of(&pod), Release::DEFAULT).needed.milli_cpu, 2000);
+    }
+
+    #[test]
+    fn a_pod_that_moves_cpu_between_containers_counts_once_from_1_37_on() {
+        let wants = |name: &str, cpu: &str| json!({"name": name, "resources": {"requests": {"cpu": cpu}}});
+        let pod = json!({"spec": {"containers": [wants("a", "1"), wants("b", "3")]},
+            "status": {"containerStatuses": [wants("a", "3"), wants("b", "1")]}});
+        let needed = |release| Requests::of(View::of(&pod), Release(release)).needed.milli_cpu;
+        assert_eq!((needed(36), needed(37)), (6000, 4000));
     }
 
     #[test]

@@ -19,7 +19,7 @@ const PAGE_ITEMS: u32 = 2000;
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: String,
-    release: Release,
+    pub(crate) release: Release,
     /// All but pods.
     pub(crate) objects: Vec<(Source, Arc<Value>)>,
     /// Those that have not finished, by namespace and name.
@@ -66,7 +66,7 @@ impl Snapshot {
         if source != Source::Pods {
             return self.objects.push((source, object));
         }
-        let mut pod = Pod::parse(object.clone());
+        let mut pod = Pod::parse(object.clone(), self.release);
         if !pod.node_name.is_empty() {
             pod.keep_as(ObjectText::of(&object));
         }
@@ -110,6 +110,6 @@ pub(crate) fn apply(cluster: &mut Cluster, source: Source, object: &Arc<Value>) 
         Source::Storage(kind) => cluster.storage.apply(kind, object),
         Source::Workloads(kind) => cluster.workloads.apply(kind, object),
         Source::Devices(kind) => drop(cluster.devices.apply(kind, object)),
-        Source::Pods => drop(cluster.update_pod(Arc::new(Pod::parse(object.clone())))),
+        Source::Pods => drop(cluster.update_pod(Arc::new(Pod::parse(object.clone(), cluster.release)))),
     }
 }

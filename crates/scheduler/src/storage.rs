@@ -181,6 +181,10 @@ impl Storage {
         self.csi_nodes.get(node).map(|known| &known.limits).filter(|limits| !limits.is_empty())
     }
 
+    pub(crate) fn has_csi_node(&self, node: &str) -> bool {
+        self.csi_nodes.contains_key(node)
+    }
+
     /// Whether the driver keeps pods from the node until it is installed there.
     pub(crate) fn lacks_driver(&self, node: &str, driver: &str) -> bool {
         self.drivers.get(driver).is_some_and(|driver| driver.is_required)

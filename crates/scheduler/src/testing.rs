@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::version::Release;
 use apimachinery::{Value, defaults, kinds, meta};
 use serde_json::json;
 
@@ -30,7 +31,7 @@ pub(crate) fn with(mut value: Value, pointer: &str, key: &str, part: Value) -> V
 }
 
 pub(crate) fn parsed(pod: &Value) -> Pod {
-    Pod::parse(Arc::new(pod.clone()))
+    Pod::parse(Arc::new(pod.clone()), Release::DEFAULT)
 }
 
 /// A cluster with these objects; the `kind` says what each is.
@@ -40,7 +41,7 @@ pub(crate) fn cluster<'o>(objects: impl IntoIterator<Item = &'o Value>) -> Clust
         let object = Arc::new(object.clone());
         match meta::of(&object).kind() {
             "Node" => drop(cluster.update_node(&object)),
-            "Pod" => drop(cluster.update_pod(Arc::new(Pod::parse(object)))),
+            "Pod" => drop(cluster.update_pod(Arc::new(Pod::parse(object, cluster.release)))),
             "Namespace" => cluster.update_namespace(&object),
             "PersistentVolumeClaim" => cluster.storage.apply(StorageKind::Claim, &object),
             "PersistentVolume" => cluster.storage.apply(StorageKind::Volume, &object),

@@ -12,7 +12,7 @@ fn node(name: &str, zone: &str) -> Arc<Value> {
 fn pod(uid: &str, node: &str, phase: &str) -> Arc<Pod> {
     let object = json!({"metadata": {"name": uid, "uid": uid}, "status": {"phase": phase},
         "spec": {"nodeName": node, "containers": [{"resources": {"requests": {"cpu": "1"}}}]}});
-    Arc::new(Pod::parse(Arc::new(object)))
+    Arc::new(Pod::parse(Arc::new(object), Release::DEFAULT))
 }
 
 fn used(cluster: &Cluster, node: &str) -> Option<i64> {

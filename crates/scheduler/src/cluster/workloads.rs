@@ -131,12 +131,11 @@ fn of_labels<'a>(labels: Map<'a, &'a str>) -> LabelSelector {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
 
     use super::*;
     use crate::labels::Labels;
+    use crate::testing::parsed;
 
     #[test]
     fn services_and_the_controller_say_which_pods_belong_together() {
@@ -148,15 +147,13 @@ mod tests {
         workloads.apply(WorkloadKind::Service, &named("other", json!({"app": "db"})));
         workloads.apply(WorkloadKind::ReplicaSet, &named("rs", json!({"matchLabels": {"tier": "front"}})));
         let pod = |owner: Value| {
-            Pod::parse(Arc::new(
-                json!({"metadata": {"namespace": "d", "labels": labels, "ownerReferences": [owner]}}),
-            ))
+            parsed(&json!({"metadata": {"namespace": "d", "labels": labels, "ownerReferences": [owner]}}))
         };
         let default_selector =
             |pod: Pod| workloads.default_selector(&pod).map(|selector| selector.to_string());
         let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "rs", "controller": true});
         assert_eq!(default_selector(pod(owner)).as_deref(), Some("app=web,tier=front"));
         assert_eq!(default_selector(pod(json!({}))).as_deref(), Some("app=web"));
-        assert_eq!(default_selector(Pod::parse(Arc::new(json!({"metadata": {"namespace": "d"}})))), None);
+        assert_eq!(default_selector(parsed(&json!({"metadata": {"namespace": "d"}}))), None);
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use apimachinery::version::Release;
 use apimachinery::views::{View, ViewMut, corev1, resourcev1};
 use apimachinery::{Value, meta};
 use serde_json::json;
@@ -14,11 +15,11 @@ use super::requests::{Alternative, Class, Request};
 use super::search::Chosen;
 use super::slices::NodeSelection;
 
-pub(super) fn allocation(claim: &DeviceClaim, chosen: &[&Chosen<'_>], node: &str) -> Value {
+pub(super) fn allocation(claim: &DeviceClaim, chosen: &[&Chosen<'_>], node: &str, release: Release) -> Value {
     let results = chosen.iter().enumerate().map(|(number, chosen)| result(claim, number, chosen));
     let mut allocation = json!({"devices": {"results": results.collect::<Vec<_>>()}});
     let mut view = resourcev1::AllocationResultMut::of(&mut allocation);
-    for config in config(claim, chosen) {
+    for config in config(claim, chosen, release) {
         view.devices().config().push(config);
     }
     if let Some(selector) = node_selector(chosen, node) {
@@ -67,8 +68,8 @@ fn share_id(claim: &DeviceClaim, number: usize) -> String {
 }
 
 /// Settings of the classes, once each with all their requests, then those of the claim, for each request that they
-/// name.
-fn config(claim: &DeviceClaim, chosen: &[&Chosen<'_>]) -> Vec<Value> {
+/// name. From 1.37 on each is there once, and names no requests if it concerns all.
+fn config(claim: &DeviceClaim, chosen: &[&Chosen<'_>], release: Release) -> Vec<Value> {
     let taken = |(position, request): (usize, &'_ Request)| {
         let first = chosen.iter().find(|chosen| chosen.request == position)?;
         Some((request.name.clone(), first.alternative, first.class))
@@ -100,7 +101,16 @@ fn config(claim: &DeviceClaim, chosen: &[&Chosen<'_>]) -> Vec<Value> {
         let times = if named.is_empty() { 1 } else { concerned.count() };
         let mut settings = settings.json().clone();
         resourcev1::DeviceAllocationConfigurationMut::of(&mut settings).source().set("FromClaim");
-        config.extend(std::iter::repeat_n(settings, times));
+        config
+            .extend(std::iter::repeat_n(settings, if release >= Release(37) { times.min(1) } else { times }));
+    }
+    for settings in config.iter_mut().filter(|_| release >= Release(37)) {
+        let named = resourcev1::DeviceAllocationConfiguration::of(settings).requests();
+        if taken.iter().all(|(request, alternative, _)| {
+            named.contains(request) || named.contains(&alternative.full_name)
+        }) {
+            resourcev1::DeviceAllocationConfigurationMut::of(settings).requests().remove();
+        }
     }
     config
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use apimachinery::Value;
+use apimachinery::version::Release;
 
 use super::capacity::Amounts;
 use super::pools::Pools;
@@ -19,6 +20,7 @@ use crate::rejection::Rejection;
 type Found<'a> = Result<Arc<[Chosen<'a>]>, AllocationFailure>;
 
 pub(crate) struct Allocator<'a> {
+    pub(super) release: Release,
     pub(super) classes: &'a BTreeMap<String, Class>,
     pub(super) pools: &'a Pools,
     pub(super) usage: &'a Usage,
@@ -35,6 +37,7 @@ pub(crate) struct Allocator<'a> {
 impl<'a> Allocator<'a> {
     pub(super) fn new(devices: &'a Devices, claims: Vec<&'a DeviceClaim>) -> Allocator<'a> {
         Allocator {
+            release: devices.release,
             classes: &devices.classes,
             pools: devices.pools(),
             usage: &devices.usage,
@@ -99,7 +102,7 @@ impl<'a> Allocator<'a> {
         for (position, claim) in self.claims.iter().enumerate() {
             let of_claim: Vec<&Chosen<'_>> =
                 chosen.iter().filter(|chosen| chosen.claim == position).collect();
-            plan.add(claim, pod, Some(allocation::allocation(claim, &of_claim, &node.name)));
+            plan.add(claim, pod, Some(allocation::allocation(claim, &of_claim, &node.name, self.release)));
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::quantity::{Format, Quantity};
+use apimachinery::version::Release;
 use apimachinery::views::{self, Map, View, resourcev1};
 
 /// Amounts by name.
@@ -52,7 +53,7 @@ impl Capacity {
     }
 
     /// The amount for a request, rounded up as the policy requires.
-    fn taken(&self, wanted: Option<Quantity>) -> Quantity {
+    fn taken(&self, wanted: Option<Quantity>, release: Release) -> Quantity {
         let Some(wanted) = wanted else {
             return self.policy.as_ref().and_then(|policy| policy.default).unwrap_or(self.value);
         };
@@ -62,9 +63,10 @@ impl Capacity {
                 _ if wanted < *min => *min,
                 None => wanted,
                 Some(step) => {
+                    let format = if release >= Release(37) { step.format() } else { Format::BinarySi };
                     let (min, step) = (min.to_units(), step.to_units().max(1));
                     let steps = (wanted.to_units() - min + step - 1) / step;
-                    Quantity::from_units(min.saturating_add(steps.saturating_mul(step)), Format::BinarySi)
+                    Quantity::from_units(min.saturating_add(steps.saturating_mul(step)), format)
                 }
             },
             _ => policy.values.iter().copied().find(|value| wanted <= *value).unwrap_or(wanted),
@@ -94,6 +96,7 @@ impl Capacity {
 pub(super) fn take(
     capacity: &BTreeMap<String, Capacity>,
     wanted: &Amounts,
+    release: Release,
     used: impl Fn(&str) -> Quantity,
 ) -> Option<Amounts> {
     if !wanted.keys().all(|name| capacity.contains_key(name)) {
@@ -101,7 +104,7 @@ pub(super) fn take(
     }
     let mut amounts = Amounts::new();
     for (name, capacity) in capacity {
-        let taken = capacity.taken(wanted.get(name).copied());
+        let taken = capacity.taken(wanted.get(name).copied(), release);
         if !capacity.allows(taken) || used(name) + taken > capacity.value {
             return None;
         }
@@ -136,13 +139,18 @@ mod tests {
             let device = BTreeMap::from([("m".to_owned(), Capacity::parse(View::of(capacity)).unwrap())]);
             let asked = wanted.map(|wanted| ("m".to_owned(), Quantity::parse(wanted).unwrap()));
             let used = Quantity::parse(used).unwrap();
-            let taken = take(&device, &asked.into_iter().collect(), |_| used);
+            let taken = take(&device, &asked.into_iter().collect(), Release::DEFAULT, |_| used);
             let taken = taken.map(|amounts| amounts["m"].to_string());
             assert_eq!(taken.as_deref(), expected, "{wanted:?} of {capacity}");
         }
         assert!(
-            take(&BTreeMap::new(), &Amounts::from([("m".to_owned(), Quantity::ZERO)]), |_| Quantity::ZERO)
-                .is_none()
+            take(
+                &BTreeMap::new(),
+                &Amounts::from([("m".to_owned(), Quantity::ZERO)]),
+                Release::DEFAULT,
+                |_| Quantity::ZERO
+            )
+            .is_none()
         );
     }
 }

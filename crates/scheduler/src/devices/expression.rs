@@ -25,6 +25,19 @@ pub(super) enum ExpressionError {
     NotBool { type_name: &'static str },
 }
 
+impl ExpressionError {
+    /// What kube-scheduler appends to the error from 1.37 on.
+    pub(super) fn advice(&self) -> &'static str {
+        match self.to_string().contains("no such key:") {
+            true => {
+                ". consider using CEL optional chaining (.? followed by orValue()) or guarding the check with has() \
+                 for optional fields"
+            }
+            false => "",
+        }
+    }
+}
+
 impl Expression {
     pub(super) fn new(text: Option<&str>) -> Expression {
         let environment = Environment::new().declare("device", Type::Dyn);

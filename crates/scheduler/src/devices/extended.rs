@@ -63,7 +63,8 @@ impl Devices {
     pub(crate) fn offered_and_used(&self, resource: &str, node: &Node) -> Option<(i64, i64)> {
         let class = self.classes.get(self.provides(resource)?)?;
         let (mut offered, mut used) = (0, 0);
-        for (_, device) in self.pools().offers(node).into_iter().flat_map(|offer| offer.devices) {
+        for (_, device) in self.pools().offers(node, self.release).into_iter().flat_map(|offer| offer.devices)
+        {
             if class.selectors.iter().all(|selector| selector.selects(device).unwrap_or(false)) {
                 offered += 1;
                 used += i64::from(self.usage.is_exclusive(&device.id) || self.usage.is_shared(&device.id));

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use apimachinery::version::Release;
+
 use super::capacity::Amounts;
 use super::slices::{Device, NodeSelection, Slice};
 use super::usage::Usage;
@@ -85,19 +87,19 @@ impl Pools {
     }
 
     /// Pools with devices for the node. Those with devices that take long to prepare come last.
-    pub(super) fn offers(&self, node: &Node) -> Vec<Offer<'_>> {
+    pub(super) fn offers(&self, node: &Node, release: Release) -> Vec<Offer<'_>> {
         let own = self.of_node.get(&*node.name).into_iter().flatten();
         let mut of_pools: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (pool, slice) in own.chain(&self.of_several) {
             let known = &self.all[*pool].slices[*slice];
-            // Counters belong to the pool, whoever can use its devices.
             let reaches = match known.node_selection {
                 NodeSelection::ByDevice => {
                     known.devices.iter().any(|device| device.node_selection.includes(node))
                 }
                 _ => known.node_selection.includes(node),
             };
-            if reaches || !known.counters.is_empty() {
+            // In 1.36 a pool with counters concerns every node, whoever can use its devices.
+            if reaches || (!known.counters.is_empty() && release < Release(37)) {
                 of_pools.entry(*pool).or_default().push(*slice);
             }
         }

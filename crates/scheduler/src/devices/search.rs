@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 
 use apimachinery::quantity::Quantity;
+use apimachinery::version::Release;
 use apimachinery::views::View;
 use apimachinery::views::resourcev1::DeviceTaintRule;
 use placement::{Taint, rule_selects};
@@ -55,6 +56,11 @@ pub(super) enum AllocationFailure {
 pub(super) enum AllocationError {
     #[error("claim {claim}: number of requested devices {count} exceeds the claim limit of {DEVICES_MAX}")]
     TooManyDevices { claim: String, count: usize },
+    #[error(
+        "claim {claim}, request {request}: adding {count} devices exceeds the claim limit of {DEVICES_MAX}, with \
+         {before} already accounted for"
+    )]
+    TooManyDevicesInRequest { claim: String, request: String, count: usize, before: usize },
     #[error("claim {claim}, constraint #{index}: empty constraint (unsupported constraint type?)")]
     UnknownConstraint { claim: String, index: usize },
     #[error(
@@ -76,10 +82,11 @@ pub(super) enum AllocationError {
         "claim {claim}, request {request}: cannot add device {device} because a claim constraint would not be satisfied"
     )]
     Constraint { claim: String, request: String, device: String },
-    #[error("class {class}: selector #{index}: {source}")]
-    ClassSelector { class: String, index: usize, source: ExpressionError },
-    #[error("claim {claim}: selector #{index}: {source}")]
-    ClaimSelector { claim: String, index: usize, source: ExpressionError },
+    /// `owner` is a class or a claim, with its name.
+    #[error("{owner}: selector #{index}: {source}")]
+    Selector { owner: String, index: usize, source: ExpressionError },
+    #[error("{owner}: selector #{index} on device {device}: {source}{}", source.advice())]
+    SelectorOnDevice { owner: String, index: usize, device: String, source: ExpressionError },
     #[error("timed out trying to allocate devices")]
     TooManySteps,
 }
@@ -123,7 +130,7 @@ pub(super) fn choose<'a>(
     allocator: &Allocator<'a>,
     node: &Node,
 ) -> Result<Vec<Chosen<'a>>, AllocationFailure> {
-    let offers = allocator.pools.offers(node);
+    let offers = allocator.pools.offers(node, allocator.release);
     let usable = offers.iter().filter(|offer| offer.state == OfferState::Usable);
     let candidates = usable
         .flat_map(|offer| offer.devices.iter().map(move |(slice, device)| (offer.position, *slice, *device)));
@@ -171,8 +178,18 @@ impl<'a> Search<'_, 'a> {
                         (position, request, index),
                     )?);
                 }
-                fewest +=
+                let count =
                     requested.iter().map(|request_alternative| request_alternative.count).min().unwrap_or(0);
+                if allocator.release >= Release(37) && count > DEVICES_MAX - fewest {
+                    let (claim, request) = (claim.full_name(), wanted.name.clone());
+                    return Err(AllocationError::TooManyDevicesInRequest {
+                        claim,
+                        request,
+                        count,
+                        before: fewest,
+                    });
+                }
+                fewest = fewest.saturating_add(count);
                 self.requested[position].push(requested);
             }
             if fewest > DEVICES_MAX {
@@ -370,11 +387,20 @@ impl<'a> Search<'_, 'a> {
             alternative.selectors.iter().enumerate().map(|(number, selector)| (false, number, selector));
         let mut selected = true;
         for (is_of_class, index, selector) in of_class.chain(own) {
-            selected = selector.selects(device).map_err(|source| match is_of_class {
-                true => AllocationError::ClassSelector { class: class.name.clone(), index, source },
-                false => {
-                    let claim = self.allocator.claims[place.0].full_name();
-                    AllocationError::ClaimSelector { claim, index, source }
+            selected = selector.selects(device).map_err(|source| {
+                let owner = match is_of_class {
+                    true => format!("class {}", class.name),
+                    false => format!("claim {}", self.allocator.claims[place.0].full_name()),
+                };
+                match self.allocator.release >= Release(37) && !matches!(source, ExpressionError::Compile(_))
+                {
+                    true => AllocationError::SelectorOnDevice {
+                        owner,
+                        index,
+                        device: device.id.to_string(),
+                        source,
+                    },
+                    false => AllocationError::Selector { owner, index, source },
                 }
             })?;
             if !selected {
@@ -387,7 +413,7 @@ impl<'a> Search<'_, 'a> {
 
     /// What the request takes of the device; `None` if it has too little.
     fn take(&self, alternative: &Alternative, device: &'a Device) -> Option<Amounts> {
-        take(&device.capacity, &alternative.capacity, |name| {
+        take(&device.capacity, &alternative.capacity, self.allocator.release, |name| {
             let here = self.chosen_as(device).filter_map(|chosen| chosen.taken.as_ref()?.get(name).copied());
             self.allocator.usage.taken(&device.id, name) + here.sum::<Quantity>()
         })

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::version::Release;
 use apimachinery::views::{View, ViewMut, corev1};
 use apimachinery::{Value, meta};
 use serde_json::json;
@@ -90,7 +91,7 @@ pub(super) fn lose(rehearsal: &mut Rehearsal<'_>, nodes: &[String], deleted: boo
                 ),
                 Some(seconds) => {
                     successors.extend(rehearsal.evict(&pod, Some(format!("evicted after {seconds} s"))));
-                    rehearsal.cluster.update_pod(terminating(&object));
+                    rehearsal.cluster.update_pod(terminating(&object, rehearsal.cluster.release));
                     continue;
                 }
             };
@@ -116,12 +117,12 @@ fn tolerated_s(pod: corev1::Pod<'_>) -> Option<i64> {
 }
 
 /// With another uid, because the replacement has that of the pod.
-fn terminating(pod: &Value) -> Arc<Pod> {
+fn terminating(pod: &Value, release: Release) -> Arc<Pod> {
     let mut object = pod.clone();
     let (uid, time) = (format!("{}-terminating", meta::of(pod).uid()), meta::of(pod).creation_timestamp());
     meta::of_mut(&mut object).set_uid(&uid).set_deletion(time, 0);
     let object = Arc::new(object);
-    let mut pod = Pod { deleting: true, ..Pod::parse(object.clone()) };
+    let mut pod = Pod { deleting: true, ..Pod::parse(object.clone(), release) };
     pod.keep_as(kubeclient::ObjectText::of(&object));
     Arc::new(pod)
 }

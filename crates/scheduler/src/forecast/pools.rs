@@ -134,8 +134,12 @@ impl Rehearsal<'_> {
     /// Whether a waiting pod would fit on another node of the pool.
     pub(super) fn would_use(&mut self, pool: &Pool) -> bool {
         let mut seen = HashSet::new();
-        let pods: Vec<Pod> =
-            self.waiting.iter().map(|pod| decoded(pod)).filter(|pod| seen.insert(demands(pod))).collect();
+        let pods: Vec<Pod> = self
+            .waiting
+            .iter()
+            .map(|pod| decoded(pod, self.cluster.release))
+            .filter(|pod| seen.insert(demands(pod)))
+            .collect();
         !pods.is_empty()
             && pool.samples.iter().any(|sample| {
                 let name = self.add_node(sample, 0);
@@ -181,8 +185,14 @@ impl Rehearsal<'_> {
         self.cluster.update_node(&Arc::new(object));
         for pod in &sample.pods {
             let uid = format!("{} on {name}", pod.uid).into();
-            self.cluster
-                .assume(Arc::new(Pod { uid, node_name: name.clone(), ..Pod::parse(pod.whole()) }), &name);
+            self.cluster.assume(
+                Arc::new(Pod {
+                    uid,
+                    node_name: name.clone(),
+                    ..Pod::parse(pod.whole(), self.cluster.release)
+                }),
+                &name,
+            );
         }
         for (source, object) in self.companions(sample, &name) {
             snapshot::apply(&mut self.cluster, source, &Arc::new(object));

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use apimachinery::version::Release;
 use apimachinery::views::{View, ViewMut, appsv1, corev1};
 use apimachinery::{Value, meta};
 use kubeclient::ObjectText;
@@ -106,7 +107,7 @@ impl<'a> Rehearsal<'a> {
 
     /// Takes a pod off its node, and frees its devices.
     pub(super) fn remove(&mut self, pod: &Pod) {
-        self.release_devices(&decoded(pod));
+        self.release_devices(&decoded(pod, self.cluster.release));
         self.cluster.remove_pod(&pod.uid);
         self.failures.clear();
     }
@@ -133,7 +134,7 @@ impl<'a> Rehearsal<'a> {
             successor.status().resource_claim_statuses().set_json(claims.json().clone());
         }
         let object = Arc::new(object);
-        let mut successor = Pod::parse(object.clone());
+        let mut successor = Pod::parse(object.clone(), self.cluster.release);
         self.create_ephemeral_claims(&successor);
         successor.keep_as(ObjectText::of(&object));
         Some(Arc::new(successor))
@@ -195,7 +196,7 @@ impl<'a> Rehearsal<'a> {
         if let Some(first) = self.predecessor(pod) {
             return Err(format!("its StatefulSet waits for {}", first.name));
         }
-        let read = decoded(pod);
+        let read = decoded(pod, self.cluster.release);
         let demands = demands(&read);
         if let Some(why) = self.failures.get(&demands) {
             return Err(why.clone());
@@ -307,8 +308,8 @@ impl<'a> Rehearsal<'a> {
 }
 
 /// A copy for the plugins to read. The pod itself would keep its object decoded, which takes ten times the memory.
-pub(super) fn decoded(pod: &Pod) -> Pod {
-    Pod { uid: pod.uid.clone(), name: pod.name.clone(), ..Pod::parse(pod.whole()) }
+pub(super) fn decoded(pod: &Pod, release: Release) -> Pod {
+    Pod { uid: pod.uid.clone(), name: pod.name.clone(), ..Pod::parse(pod.whole(), release) }
 }
 
 pub(super) fn controller_uid(pod: &Pod) -> Option<String> {

@@ -243,7 +243,7 @@ impl Workload {
             Shape::EachNode => {
                 let (model, owner) =
                     (daemon(model, None), meta::of(model).controller().map(|owner| owner.uid));
-                let model = Pod::parse(Arc::new(model));
+                let model = Pod::parse(Arc::new(model), rehearsal.cluster.release);
                 let kept: Vec<_> = current.collect();
                 let pending = kept.iter().filter_map(|pod| pod.node_selector.node_names());
                 let pending: HashSet<&str> = pending.flatten().collect();
@@ -283,7 +283,13 @@ impl Workload {
             Shape::Ordinals(_) => self.with_volumes(Value::clone(model), suffix),
             _ if has_own_claims || !self.device_templates.is_empty() => Value::clone(model),
             // Many pods share one tree.
-            _ => return Arc::new(Pod { name, uid: uid.into(), ..Pod::parse(model.clone()) }),
+            _ => {
+                return Arc::new(Pod {
+                    name,
+                    uid: uid.into(),
+                    ..Pod::parse(model.clone(), rehearsal.cluster.release)
+                });
+            }
         };
         meta::of_mut(&mut object).set_name(&name).set_uid(&uid);
         let generated = spec.resource_claims().iter().filter_map(|claim| {
@@ -294,7 +300,7 @@ impl Workload {
             let status = json!({"name": claim, "resourceClaimName": format!("{name}-{claim}")});
             corev1::PodMut::of(&mut object).status().resource_claim_statuses().push(status);
         }
-        let pod = Arc::new(Pod::parse(Arc::new(object)));
+        let pod = Arc::new(Pod::parse(Arc::new(object), rehearsal.cluster.release));
         for (claim, spec) in generated {
             rehearsal.cluster.devices.apply(DeviceKind::Claim, &Arc::new(owned(&pod, claim, spec)));
         }

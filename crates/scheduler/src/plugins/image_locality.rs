@@ -1,6 +1,8 @@
 //! ImageLocality: prefers nodes that have the pod's images already, the more so the larger the images are and the more
 //! nodes have them, so that not all pods go to the few nodes that have a rare image.
 
+use apimachinery::version::Release;
+
 use crate::cluster::Cluster;
 use crate::events::Event;
 use crate::node::Node;
@@ -10,7 +12,7 @@ use crate::rejection::Rejection;
 
 /// Images smaller than this in sum do not count.
 const BYTES_MIN: i64 = 23 << 20;
-/// Counted at most for each container.
+/// Counted at most for each container, and from 1.37 on for each image volume.
 const BYTES_MAX: i64 = 1000 << 20;
 
 #[derive(Debug)]
@@ -61,8 +63,11 @@ impl<'a> CycleState<'a> for State<'a> {
             |(image, share): &(&str, f64)| node.images.get(*image).map(|size| (*size as f64 * share) as i64);
         let sum: i64 = self.present.iter().filter_map(bytes).sum();
         let spec = self.pod.view().spec();
-        let containers = spec.containers().len() + spec.init_containers().len();
-        let most = BYTES_MAX * i64::try_from(containers).unwrap_or(1).max(1);
+        let images = match self.cluster.release >= Release(37) {
+            true => self.pod.images.len(),
+            false => spec.containers().len() + spec.init_containers().len(),
+        };
+        let most = BYTES_MAX * i64::try_from(images).unwrap_or(1).max(1);
         SCORE_MAX * (sum.clamp(BYTES_MIN, most) - BYTES_MIN) / (most - BYTES_MIN)
     }
 }

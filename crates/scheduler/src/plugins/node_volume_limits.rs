@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use placement::migration::driver_of;
+
 use crate::cluster::Cluster;
 use crate::events::Event;
 use crate::node::Node;
@@ -18,6 +20,8 @@ pub(crate) struct NodeVolumeLimits;
 struct State<'a> {
     cluster: &'a Cluster,
     wanted: BTreeSet<CsiVolume>,
+    /// Without the volumes of old types, which do not count on a node without a CSINode.
+    native: BTreeSet<CsiVolume>,
 }
 
 /// Claims that do not exist have no volume.
@@ -35,6 +39,15 @@ fn volume(claim: &Claim, cluster: &Cluster) -> Option<CsiVolume> {
     Some(CsiVolume { driver: driver.to_owned(), handle: format!("claim {}", claim.full_name()) })
 }
 
+fn is_migrated(claim: &Claim, cluster: &Cluster) -> bool {
+    match cluster.storage.volume(&claim.volume) {
+        Some(volume) => volume.csi.is_none(),
+        None => {
+            cluster.storage.class(&claim.class).is_some_and(|class| driver_of(&class.provisioner).is_some())
+        }
+    }
+}
+
 impl Plugin for NodeVolumeLimits {
     fn name(&self) -> &'static str {
         "NodeVolumeLimits"
@@ -44,7 +57,10 @@ impl Plugin for NodeVolumeLimits {
         // VolumeBinding, which runs next, reports a claim that does not exist.
         let wanted: BTreeSet<CsiVolume> = volumes(pod, cluster).collect();
         let filters = !wanted.is_empty();
-        Ok(Prepared::new(State { cluster, wanted }).filters_if(filters))
+        let claims = pod.claims.iter().filter_map(|claim| cluster.storage.claim(&pod.namespace, &claim.name));
+        let native = claims.filter(|claim| !is_migrated(claim, cluster));
+        let native = native.filter_map(|claim| volume(claim, cluster)).collect();
+        Ok(Prepared::new(State { cluster, wanted, native }).filters_if(filters))
     }
 
     fn should_requeue(&self, pod: &Pod, event: &Event<'_>) -> bool {
@@ -57,7 +73,8 @@ impl Plugin for NodeVolumeLimits {
 
 impl State<'_> {
     fn missing_driver(&self, node: &Node) -> Option<&str> {
-        let mut drivers = self.wanted.iter().map(|volume| volume.driver.as_str());
+        let volumes = if self.cluster.storage.has_csi_node(&node.name) { &self.wanted } else { &self.native };
+        let mut drivers = volumes.iter().map(|volume| volume.driver.as_str());
         drivers.find(|driver| self.cluster.storage.lacks_driver(&node.name, driver))
     }
 

@@ -3,10 +3,11 @@
 use serde_json::json;
 
 use super::*;
+use crate::testing::parsed;
 
 fn pod(name: &str, priority: i64) -> Arc<Pod> {
     let object = json!({"metadata": {"name": name, "uid": name}, "spec": {"priority": priority}});
-    Arc::new(Pod::parse(Arc::new(object)))
+    Arc::new(parsed(&object))
 }
 
 fn popped(queue: &mut Queue) -> Option<String> {
@@ -109,7 +110,7 @@ fn backoff_doubles_up_to_the_maximum() {
 fn a_gated_pod_waits_until_its_gates_are_gone() {
     let mut queue = Queue::default();
     let gated = json!({"metadata": {"name": "a", "uid": "a"}, "spec": {"schedulingGates": [{"name": "g"}]}});
-    queue.update(Arc::new(Pod::parse(Arc::new(gated))), true, 0);
+    queue.update(Arc::new(parsed(&gated)), true, 0);
     assert_eq!((popped(&mut queue), queue.entries.len()), (None, 1));
     queue.update(pod("a", 0), true, 1);
     assert_eq!(popped(&mut queue).as_deref(), Some("a"));

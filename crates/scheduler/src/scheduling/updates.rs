@@ -112,7 +112,7 @@ impl Scheduling {
         let nominated = self.cluster.nominated_node(&uid);
         let freed = self.cluster.remove_pod(&uid);
         if freed.or(nominated).is_some() {
-            let pod = Pod::parse(object.clone());
+            let pod = Pod::parse(object.clone(), self.cluster.release);
             self.resources_freed(&pod, freed.or(nominated));
         }
     }
@@ -138,7 +138,7 @@ impl Scheduling {
         let matters = old.as_ref().is_none_or(|old| pod_differs(View::of(old), View::of(&object)));
         let was_nominated =
             old.as_ref().is_some_and(|old| !corev1::Pod::of(old).status().nominated_node_name().is_empty());
-        let mut pod = Arc::new(Pod::parse(object.clone()));
+        let mut pod = Arc::new(Pod::parse(object.clone(), self.cluster.release));
         let ours = self.profile_of(&pod).is_some();
         if pod.node_name.is_empty() && ours && !pod.deleting && !pod.terminal {
             if let Some(pod) = Arc::get_mut(&mut pod).filter(|_| self.queue.len() > DECODED_PODS_MAX) {
