@@ -130,16 +130,18 @@ fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
         PodMut::of(&mut changed).status().resource_claim_statuses().set_json(json!(statuses));
         plan.push(Action::status(Kind::Pod, changed));
     }
-    // The scheduler reserves claims for the pods that it places. As upstream, a missing claim holds up the later ones.
-    if !pod.spec().node_name().is_empty() && !pod.is_finished() {
-        for claim in pod.resource_claims().map_while(claim) {
-            if claim.status().allocation().is_set() && !is_reserved(claim, pod) {
-                let user = json!({"resource": "pods", "name": &*key.name, "uid": pod.meta().uid()});
-                let mut reserved = claim.to_json();
-                ResourceClaimMut::of(&mut reserved).status().reserved_for().push(user);
-                plan.push(Action::status(Kind::ResourceClaim, reserved));
-            }
-        }
+    // The scheduler reserves claims for the pods that it places. As upstream, a claim that is missing, or cannot be
+    // reserved, holds up the later ones.
+    let is_open =
+        |claim: &ResourceClaim<'_>| claim.status().allocation().is_set() && !is_reserved(*claim, pod);
+    if !pod.spec().node_name().is_empty()
+        && !pod.is_finished()
+        && let Some(claim) = pod.resource_claims().map_while(claim).find(is_open)
+    {
+        let user = json!({"resource": "pods", "name": &*key.name, "uid": pod.meta().uid()});
+        let mut reserved = claim.to_json();
+        ResourceClaimMut::of(&mut reserved).status().reserved_for().push(user);
+        plan.push(Action::status(Kind::ResourceClaim, reserved));
     }
     plan
 }
