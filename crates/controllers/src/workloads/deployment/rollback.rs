@@ -15,7 +15,9 @@ pub(super) fn wanted_revision(deployment: Deployment<'_>) -> Option<i64> {
 /// Restores the template and the annotations of the revision, if it exists, and removes the request.
 pub(super) fn roll_back(rollout: &Rollout<'_>, wanted: i64) -> Vec<Action> {
     let deployment = rollout.deployment;
-    let previous = rollout.old.iter().map(|set| history::revision(*set)).max().filter(|number| *number > 0);
+    let mut revisions: Vec<i64> = rollout.sets().map(history::revision).collect();
+    revisions.sort_unstable();
+    let previous = revisions.into_iter().nth_back(1).filter(|number| *number > 0);
     let number = if wanted == 0 { previous } else { Some(wanted) };
     let not_found =
         |text: &str| Action::warning(deployment, "DeploymentRollbackRevisionNotFound", text.to_owned());

@@ -48,6 +48,10 @@ fn write_size(rollout: &Rollout<'_>, set: ReplicaSet<'_>, to: i64) -> Vec<Action
     if changed == *set.json() {
         return Vec::new();
     }
+    // A current set whose revision is no number gets them only now.
+    if rollout.current.is_some_and(|current| current.is(set)) {
+        history::copy_annotations(rollout.deployment, &mut changed);
+    }
     let mut actions = vec![Action::update(Kind::ReplicaSet, changed)];
     if from != to {
         let direction = if from < to { "up" } else { "down" };
