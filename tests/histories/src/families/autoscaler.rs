@@ -108,8 +108,8 @@ fn generate_with(scene: &mut Scene, steps_without_behavior: usize) {
         }
         8..=10 => measure_queue(scene),
         11..=14 => {
-            let metrics = metrics(scene);
-            change_spec(scene, KIND, json!({"metrics": metrics}));
+            let (metrics, fewest) = (metrics(scene), scaler["spec"]["minReplicas"].as_i64().max(Some(1)));
+            change_spec(scene, KIND, json!({"metrics": metrics, "minReplicas": fewest}));
         }
         15 | 16 => {
             let replicas = scene.below(8);
@@ -130,10 +130,10 @@ fn generate_with(scene: &mut Scene, steps_without_behavior: usize) {
     }
 }
 
-/// The queue empties, or fills again.
+/// The queue empties, or fills again. With a target of the type `Value`, upstream would go back and forth between no
+/// replicas and some for as long as no pod is ready.
 fn scale_to_zero(scene: &mut Scene) {
-    let target = scene
-        .one_of(json!([{"type": "Value", "value": "10"}, {"type": "AverageValue", "averageValue": "10"}]));
+    let target = json!({"type": "AverageValue", "averageValue": "10"});
     let metrics = json!([{"type": "External", "external": {"metric": {"name": "queue"}, "target": target}}]);
     change_spec(scene, KIND, json!({"minReplicas": 0, "metrics": metrics}));
     scene.then();

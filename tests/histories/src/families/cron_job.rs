@@ -40,6 +40,8 @@ fn generate(scene: &mut Scene) {
         19 | 20 => disturb_job(scene),
         // Upstream collects a new dependent of a foreground deletion only when it looks at the owner again.
         21 if !is_terminating(&cron) => add_manual_job(scene, &cron),
+        // Upstream deletes a Job again that is being deleted.
+        22 if !is_refusing(scene) && scene.any("Job", is_terminating).is_some() => {}
         22 => toggle_refusal(scene, &["CREATE.jobs", "DELETE.jobs"]),
         23 => scene.patch_status(KIND, NAME, json!({"active": null})),
         24 if scene.chance(40) => {
@@ -80,6 +82,7 @@ fn disturb_job(scene: &mut Scene) {
     match scene.below(4) {
         0 => orphan(scene, "Job", &job),
         1 => toggle_hold(scene, "Job", &job),
+        _ if !job["metadata"]["finalizers"].is_null() => return,
         _ => scene.delete("Job", name_of(&job), "Background"),
     }
     then_poke(scene);

@@ -37,9 +37,10 @@ fn generate(scene: &mut Scene) {
         return;
     }
     let Some(deployment) = scene.get(KIND, NAME) else {
+        let limit = scene.pick(&[0, 1, 10, i32::MAX]);
         let spec = json!({
-            "replicas": 1 + scene.below(4), "strategy": strategy(scene), "paused": scene.chance(8),
-            "revisionHistoryLimit": scene.pick(&[0, 1, 10, i32::MAX]),
+            "replicas": 1 + scene.below(4), "strategy": strategy(scene), "paused": limit > 0 && scene.chance(10),
+            "revisionHistoryLimit": limit,
             "minReadySeconds": scene.pick(&[0, 0, MIN_READY_S]),
             "progressDeadlineSeconds": scene.pick(&[DEADLINE_S, DEADLINE_S, DEADLINE_S, i32::MAX.into()])});
         let mut deployment = workload(spec);
@@ -60,6 +61,8 @@ fn generate(scene: &mut Scene) {
         16 | 17 if deployment["status"]["conditions"].to_string().contains("ProgressDeadlineExceeded") => {}
         16 => change_fate(scene, &[Fate::Unready, Fate::Unknown, Fate::Exited(1)]),
         17 => disturb_pod(scene),
+        // Without a history, upstream's paused Deployment deletes the old set that it has just scaled up.
+        18 | 19 if deployment["spec"]["revisionHistoryLimit"] == 0 => {}
         18 | 19 => change_spec(scene, KIND, json!({"paused": !is_paused})),
         20 => {
             let strategy = strategy(scene);
@@ -67,7 +70,7 @@ fn generate(scene: &mut Scene) {
         }
         21 => {
             let spec = scene.one_of(json!([
-                {"minReadySeconds": 0}, {"minReadySeconds": MIN_READY_S}, {"revisionHistoryLimit": 0},
+                {"minReadySeconds": 0}, {"minReadySeconds": MIN_READY_S}, {"revisionHistoryLimit": i32::from(is_paused)},
                 {"progressDeadlineSeconds": i32::MAX}, {"progressDeadlineSeconds": DEADLINE_S}]));
             change_spec(scene, KIND, spec);
         }

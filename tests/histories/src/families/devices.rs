@@ -35,7 +35,8 @@ const EXTENDED: &str = "example.com/gpu";
 const PREPARATION_S: u64 = 8;
 
 /// Errors of which each node may have another. kube-scheduler reports the one that it meets first.
-const NODE_ERRORS: [&str; 3] = ["asks for all devices", "cannot add device", "CEL runtime error"];
+const NODE_ERRORS: [&str; 4] =
+    ["asks for all devices", "exceeds the claim limit", "cannot add device", "CEL runtime error"];
 
 /// Shares of devices are named by chance.
 fn blur(key: String, mut value: Value) -> Option<(String, Value)> {

@@ -17,14 +17,16 @@ fn generate(scene: &mut Scene) {
     if run_kubelet(scene, &[Fate::Available, Fate::Available, Fate::Available, Fate::Unready]) {
         return;
     }
-    if scene.number == 0 {
-        return create_workload(scene);
-    }
     if scene.get(KIND, NAME).is_none() {
         let mut spec = limit(scene);
         spec["selector"] =
             scene.one_of(json!([{"matchLabels": {"tier": "a"}}, {"matchLabels": {"tier": "a"}}, {}]));
         return scene.create(KIND, NAME, json!({"spec": spec}));
+    }
+    // After the budget, which so has the event `NoPods` before a race can decide whether it sees its last pod replaced.
+    if scene.number == 1 {
+        create_workload(scene);
+        return then_poke(scene);
     }
     match scene.below(22) {
         0..=3 => {

@@ -129,6 +129,8 @@ fn delete_set(scene: &mut Scene, set: &Value) {
     }
     let policy = scene.pick(&["Background", "Background", "Foreground", "Orphan", "Orphan"]);
     match policy {
+        // Ours has no revision then for a template that it has not observed, on purpose.
+        "Foreground" if set["status"]["observedGeneration"] != 0 => return,
         // Upstream creates the revisions again while the garbage collector deletes them.
         "Foreground" => scene.undetermined_from_now_on("ControllerRevision"),
         // The next set would race the garbage collector for the claim of a pod that is ending.

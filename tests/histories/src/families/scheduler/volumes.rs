@@ -5,6 +5,7 @@ use apimachinery::version::Release;
 use kubeclient::Value;
 use serde_json::json;
 
+use super::is_placed;
 use super::nodes::{self, ZONE};
 use crate::families::volume::{CLAIM, VOLUME};
 use crate::families::workloads::name_of;
@@ -117,11 +118,14 @@ pub(super) fn of_pod(scene: &mut Scene) -> Value {
 /// Binds the claims for which the scheduler has chosen a volume or a node. False if there are none.
 pub(super) fn bind(scene: &mut Scene) -> bool {
     let mut has_acted = false;
+    // The backoff of a pod that has failed before is longer than a step waits.
+    let has_failed =
+        scene.all("Pod").iter().any(|pod| !is_placed(pod) && pod["status"]["conditions"].is_array());
     for claim in scene.all(CLAIM).iter().filter(|claim| meta::of(claim).annotation(BOUND).is_none()) {
         let name = name_of(claim);
         let reserved = scene.any(VOLUME, |volume| volume["spec"]["claimRef"]["name"] == name);
         let is_chosen = reserved.is_some() || meta::of(claim).annotation(SELECTED).is_some();
-        if is_chosen && !has_acted && scene.chance(35) {
+        if is_chosen && !has_acted && !has_failed && scene.chance(35) {
             give_up(scene, name, reserved.as_ref());
             return true;
         }
