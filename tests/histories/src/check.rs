@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::comparison::{Difference, first_difference};
-use crate::recording::{Recording, batches};
+use crate::recording::{Recording, batches, run_upstream};
 use crate::run::History;
 use crate::{families, ours};
 
@@ -62,6 +62,20 @@ pub fn check(runs: &[Recording], chance_seed: u64) -> Result<Report> {
                 drop(report.failures.insert(name, "is in known.json, but does not differ".to_owned()))
             }
             None => report.like_a_later_run += usize::from(!is_like_first),
+        }
+    }
+    Ok(report)
+}
+
+/// Runs histories on the real programs once more, and reports those that differ from their first run. Ours cannot be
+/// expected to differ less often.
+pub fn check_upstream(runs: &[Recording]) -> Result<Report> {
+    let first_runs: BTreeMap<String, &Recording> = runs.iter().rev().map(|run| (run.name(), run)).collect();
+    let mut report = Report { histories: first_runs.len(), ..Report::default() };
+    for second in run_upstream(first_runs.values().map(|run| run.history()).collect::<Result<_>>()?)? {
+        let (name, manager) = (second.name(), families::find(&second.family)?.manager);
+        if let Some(difference) = first_difference(manager, first_runs[&name], &second) {
+            report.failures.insert(name, explain(&second, &difference)?);
         }
     }
     Ok(report)

@@ -26,6 +26,6 @@ mod check;
 mod comparison;
 mod recording;
 
-pub use check::{Report, check};
+pub use check::{Report, check, check_upstream};
 pub use ours::{on_virtual_time, start_servers, start_servers_of};
 pub use recording::{Recording, read, record, record_again};

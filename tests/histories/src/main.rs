@@ -1,11 +1,12 @@
 //! Records histories with the real programs, and checks our controllers and scheduler against recordings.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
 use apimachinery::version::Release;
 use clap::Parser;
+use histories::Recording;
 use tracing_subscriber::EnvFilter;
 
 #[derive(Parser)]
@@ -36,6 +37,18 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         chance: u64,
     },
+    /// Replays histories on the real programs, and prints where this run, called ours, differs from their first
+    Repeat {
+        folder: PathBuf,
+        /// Families or histories, such as job or job-3; all by default
+        only: Vec<String>,
+    },
+}
+
+fn read(folder: &Path, only: &[String]) -> Result<Vec<Recording>> {
+    let mut runs = histories::read(folder)?;
+    runs.retain(|run| only.is_empty() || only.contains(&run.name()) || only.contains(&run.family));
+    Ok(runs)
 }
 
 fn main() -> Result<ExitCode> {
@@ -47,11 +60,7 @@ fn main() -> Result<ExitCode> {
         }
         Command::Check { folder, mut only, again, chance } => {
             for left in (0..=again).rev() {
-                let mut runs = histories::read(&folder)?;
-                runs.retain(|run| {
-                    only.is_empty() || only.contains(&run.name()) || only.contains(&run.family)
-                });
-                let report = histories::check(&runs, chance)?;
+                let report = histories::check(&read(&folder, &only)?, chance)?;
                 println!("{report}");
                 only = report.failures.into_keys().collect();
                 if only.is_empty() {
@@ -62,6 +71,11 @@ fn main() -> Result<ExitCode> {
                 }
             }
             Ok(ExitCode::FAILURE)
+        }
+        Command::Repeat { folder, only } => {
+            let report = histories::check_upstream(&read(&folder, &only)?)?;
+            println!("{report}");
+            Ok(if report.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
     }
 }

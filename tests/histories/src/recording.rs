@@ -94,7 +94,7 @@ pub(crate) fn batches(histories: Vec<History>, size_max: usize) -> Vec<Vec<Histo
     by_manager.values().flat_map(split).collect()
 }
 
-fn run_upstream(histories: Vec<History>) -> Result<Vec<Recording>> {
+pub(crate) fn run_upstream(histories: Vec<History>) -> Result<Vec<Recording>> {
     let recorded: Result<Vec<_>> = batches(histories, usize::MAX).into_iter().map(upstream::run).collect();
     Ok(recorded?.concat())
 }

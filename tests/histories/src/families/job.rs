@@ -53,6 +53,8 @@ fn generate(scene: &mut Scene) {
         }
         28 => toggle_refusal(scene, &["CREATE.pods", "DELETE.pods", "UPDATE.jobs.status"]),
         29..=31 => disturb(scene),
+        // Ours takes its finalizer before it tries to delete it, on purpose.
+        32 | 33 if is_refusing(scene) && conditions.contains("SuccessCriteriaMet") => {}
         32 | 33 if !restarts_in_place => add_stray(scene, spec),
         // Whether the status must change before a pod is released depends on when the garbage collector deletes it.
         34 if is_refusing(scene) => {}
