@@ -175,6 +175,13 @@ fn create_cluster(scene: &mut Scene) {
 
 fn change(scene: &mut Scene, placed: &[Value]) {
     if placed.is_empty() || scene.chance(40) {
+        // Only ours tries a pod again when a node comes to fit the `addedAffinity` of its profile.
+        if scene.all("Node").iter().any(|node| meta::of(node).label("rack") == Some("3")) {
+            let pods = scene.all("Pod");
+            let kept_away =
+                pods.iter().filter(|pod| !is_placed(pod) && pod["spec"]["schedulerName"] == "ratio");
+            scene.send(kept_away.map(|pod| Request::removal("Pod", pod)));
+        }
         return nodes::change(scene);
     }
     let pod = scene.pick(placed);

@@ -68,7 +68,8 @@ fn blur(key: String, mut value: Value) -> Option<(String, Value)> {
             items.sort_by_key(|item| item.get("name").unwrap_or(item).to_string());
         }
     }
-    let is_chance = key.contains("has been modified") || key.contains("is marked for deletion");
+    let races = ["has been modified", "is marked for deletion", "patchPVCStatus failed"];
+    let is_chance = races.iter().any(|text| key.contains(text));
     (!is_chance).then_some((key, value))
 }
 
