@@ -52,6 +52,7 @@ impl Controller for TrustBundlePublisher {
             }
             Some(_) => {}
         }
+        // The cache has only the bundles of this signer.
         let is_outdated =
             |bundle: &ClusterTrustBundle<'_>| bundle.meta().name() != name && !bundle.is_terminating();
         plan.actions.extend(cache.all().filter(is_outdated).map(Action::delete));

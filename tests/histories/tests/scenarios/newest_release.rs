@@ -79,6 +79,10 @@ fn the_ca_of_the_api_server_is_the_only_bundle_of_its_signer() -> Result<()> {
         ensure!(only_bundle().await? == name);
         bundles.delete(&name, &DeleteOptions::default()).await?;
         ensure!(only_bundle().await? == name);
+
+        bundles.create(&json!({"metadata": {"name": "of-a-user"}, "spec": {"trustBundle": other}})).await?;
+        sleep(REST).await;
+        ensure!(bundles.get_opt("of-a-user").await?.is_some());
         Ok(())
     })
 }
