@@ -68,16 +68,18 @@ fn allocatable(scene: &mut Scene) -> Value {
 }
 
 pub(super) fn change(scene: &mut Scene) {
+    // kube-scheduler overlooks that a new node or other labels may help a pod that others avoid.
+    let is_avoided =
+        |pod: &Value| pod["status"]["conditions"].to_string().contains("existing pods anti-affinity");
+    let has_avoided = scene.all("Pod").iter().any(is_avoided);
     let count = scene.all("Node").len();
-    let Some(node) = scene.any("Node", |_| true).filter(|_| count > 4 || scene.chance(75)) else {
+    let Some(node) = scene.any("Node", |_| true).filter(|_| count > 4 || has_avoided || scene.chance(75))
+    else {
         create(scene, 10 + scene.number);
         return then_touch_nodes(scene, None);
     };
-    let is_avoided =
-        |pod: &Value| pod["status"]["conditions"].to_string().contains("existing pods anti-affinity");
     let patch = match scene.below(8) {
-        // kube-scheduler overlooks that other labels may help a pod that others avoid.
-        0 | 1 if scene.any("Pod", is_avoided).is_some() => return,
+        0 | 1 if has_avoided => return,
         0 | 1 => json!({"metadata": {"labels": labels(scene)}}),
         2 | 3 => json!({"spec": {"taints": taints(scene), "unschedulable": null}}),
         4 => {
