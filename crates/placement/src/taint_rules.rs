@@ -1,4 +1,4 @@
-//! DeviceTaintRules: taints that administrators put on devices, beside those that drivers publish.
+//! DeviceTaintRules: which devices a rule taints. The scheduler and the eviction controller both ask this.
 
 use apimachinery::views::View;
 use apimachinery::views::resourcev1::DeviceTaintRule;

@@ -67,8 +67,8 @@ pub fn check(runs: &[Recording], chance_seed: u64) -> Result<Report> {
     Ok(report)
 }
 
-/// Runs histories on the real programs once more, and reports those that differ from their first run. Ours cannot be
-/// expected to differ less often.
+/// Runs histories on the real programs once more, and reports those that differ from their first run. This shows how
+/// many differences come from upstream's own races.
 pub fn check_upstream(runs: &[Recording]) -> Result<Report> {
     let first_runs: BTreeMap<String, &Recording> = runs.iter().rev().map(|run| (run.name(), run)).collect();
     let mut report = Report { histories: first_runs.len(), ..Report::default() };

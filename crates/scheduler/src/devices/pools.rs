@@ -98,7 +98,7 @@ impl Pools {
                 }
                 _ => known.node_selection.includes(node),
             };
-            // In 1.36 a pool with counters concerns every node, whoever can use its devices.
+            // kube-scheduler 1.36 checks a pool with counters for every node, also one that cannot use its devices.
             if reaches || (!known.counters.is_empty() && release < Release(37)) {
                 of_pools.entry(*pool).or_default().push(*slice);
             }

@@ -75,7 +75,7 @@ impl<'a> Resize<'a> {
         Stated([list, None, None])
     }
 
-    /// The requests of a spec together with those that the node reports as applied and as allocated.
+    /// The requests in the spec, and the applied and allocated requests that the kubelet reports in the status.
     pub(super) fn largest_of(
         &self,
         spec: corev1::ResourceRequirements<'a>,
