@@ -23,8 +23,8 @@ pub(crate) enum RejectionKind {
 }
 
 impl Rejection {
-    pub(crate) fn resolvable(reason: &'static str) -> Rejection {
-        Rejection { reasons: vec![Cow::Borrowed(reason)], kind: RejectionKind::Resolvable }
+    pub(crate) fn resolvable(reason: impl Into<Cow<'static, str>>) -> Rejection {
+        Rejection { reasons: vec![reason.into()], kind: RejectionKind::Resolvable }
     }
 
     pub(crate) fn unresolvable(reason: impl Into<Cow<'static, str>>) -> Rejection {

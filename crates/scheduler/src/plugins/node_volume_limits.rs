@@ -9,7 +9,7 @@ use crate::events::Event;
 use crate::node::Node;
 use crate::plugins::{CycleState, Plugin, Prepared};
 use crate::pod::Pod;
-use crate::rejection::{Rejection, RejectionKind};
+use crate::rejection::Rejection;
 use crate::storage::Claim;
 use crate::volumes::CsiVolume;
 
@@ -105,8 +105,7 @@ impl<'a> CycleState<'a> for State<'a> {
 
     fn filter(&self, node: &Node) -> Result<(), Rejection> {
         if let Some(driver) = self.missing_driver(node) {
-            let reason = format!("{driver} CSI driver is not installed on the node");
-            return Err(Rejection { reasons: vec![reason.into()], kind: RejectionKind::Resolvable });
+            return Err(Rejection::resolvable(format!("{driver} CSI driver is not installed on the node")));
         }
         match self.exceeded(node) {
             None => Ok(()),
