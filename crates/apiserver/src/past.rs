@@ -7,6 +7,18 @@ use futures_util::future::BoxFuture;
 pub trait KeyHistory: Send + Sync {
     /// At most `limit` changes of each key. The error is a text for the user.
     fn read(&self, keys: Keys, limit: u32) -> BoxFuture<'_, Result<KeyChanges, String>>;
+
+    /// The revision that created the key; `None` if the key does not exist. The default searches the key's changes, and
+    /// takes the oldest one if the creation is no longer known.
+    #[doc(hidden)]
+    fn create_revision(&self, key: String) -> BoxFuture<'_, Result<Option<i64>, String>> {
+        Box::pin(async move {
+            let changes = self.read(Keys::One(key), u32::MAX).await?.changes;
+            let present = changes.iter().take_while(|change| change.value.is_some());
+            let creation = present.clone().find(|change| change.is_creation);
+            Ok(creation.or(present.last()).map(|change| change.revision))
+        })
+    }
 }
 
 pub enum Keys {

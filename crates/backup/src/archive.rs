@@ -8,7 +8,7 @@ use bytes::Bytes;
 use object_store::PutMode;
 use prost::Message;
 
-use crate::file::{Codec, Layout, Packing, Section};
+use crate::file::{Codec, Layout, NEEDS_KEY, Packing, Section};
 use crate::messages::{Body, Head, Index};
 use crate::target::{Listed, blocking};
 use crate::{Error, Key, Target};
@@ -180,6 +180,36 @@ impl Archive {
         Err(self
             .target
             .failed(&std::io::Error::other("the server ignores If-None-Match, so it cannot be used")))
+    }
+
+    /// Fails if this backup would begin unencrypted beside an encrypted one. A restored cluster has the same secrets as
+    /// its source, so a forgotten flag would reveal them.
+    pub(crate) async fn check_encryption(&self) -> Result<(), Error> {
+        if self.key.is_some() || !self.bases().await?.is_empty() {
+            return Ok(());
+        }
+
+        let others = match Archive::all(&self.target, None).await {
+            Err(Error::Empty(_)) => return Ok(()),
+            others => others?,
+        };
+        for other in others {
+            for base in other.bases().await? {
+                match other.open(base.file).await {
+                    Err(Error::Key { reason: NEEDS_KEY, .. }) => {
+                        return Err(Error::Settings(format!(
+                            "{} has an encrypted backup, so no unencrypted one is written there; give \
+                             --backup-key-file, or choose another target",
+                            self.target
+                        )));
+                    }
+                    Ok(_) | Err(Error::Key { .. }) => break,
+                    Err(error) if error.is_loss() => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn open(&self, file: Listed) -> Result<Opened, Error> {

@@ -13,6 +13,7 @@ use prost::Message;
 use crate::messages::{Body, Head, Index};
 use crate::{Error, Key};
 
+pub(crate) const NEEDS_KEY: &str = "is encrypted, but no key file is given";
 const MAGIC: &[u8; 8] = b"binnback";
 const FORMAT: u8 = 1;
 const PREFIX_SIZE_BYTES: usize = 46;
@@ -84,7 +85,7 @@ impl Codec {
         match (fields.get_u64_le(), &self.key) {
             (0, None) => {}
             (0, Some(_)) => return unreadable("is not encrypted, but a key file is given"),
-            (_, None) => return unreadable("is encrypted, but no key file is given"),
+            (_, None) => return unreadable(NEEDS_KEY),
             (id, Some(key)) if id != key.id => return unreadable("is encrypted with another key"),
             (_, Some(_)) => {}
         }

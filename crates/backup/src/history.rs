@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
-use mvcc::{EventsBound, RangeCursor, RangeError, RangeQuery};
+use mvcc::{EventsBound, KeyRange, RangeCursor, RangeError, RangeQuery};
 use prost::Message;
 use replica::Handle;
 use tokio::sync::Semaphore;
@@ -110,6 +110,20 @@ impl History {
                 runtime.block_on(stop.run_until_cancelled(history.search(&query)))
             });
             searching.await?.unwrap_or_else(|| Err(Error::store("the search was cancelled")))
+        })
+    }
+
+    /// The revision that created the key; `None` if the key does not exist.
+    #[doc(hidden)]
+    pub fn create_revision(&self, key: Bytes) -> BoxFuture<'_, Result<Option<i64>, Error>> {
+        Box::pin(async move {
+            self.handle.read_barrier().await.map_err(Error::store)?;
+
+            let mut cursor = RangeCursor::new(RangeQuery::latest(KeyRange::Key(key)));
+            let plan =
+                |store: &mvcc::Store| store.range_piece(&mut cursor, STEP.revisions_max, STEP.size_bytes_max);
+            let piece = self.handle.read_piece::<RangeError>(plan).await.map_err(Error::store)?;
+            Ok(cursor.take(piece).into_iter().next().map(|kv| kv.create_revision))
         })
     }
 

@@ -147,6 +147,7 @@ impl Writer<'_> {
         let Some(archive) = settings.archive(handle) else { return Ok(()) };
         if self.archive.as_ref().is_none_or(|known| known.id != archive.id) {
             archive.check_exclusive().await?;
+            archive.check_encryption().await?;
             (self.tail, self.tail_seen, self.unconfirmed, self.based) = (Tail::default(), None, None, 0);
             self.archive = Some(archive.clone());
             if !self.read_tail(&archive).await? {

@@ -171,6 +171,9 @@ async fn restore(options: &Restore) -> Result<()> {
     if let Some(dir) = options.dir.as_ref().filter(|_| !files.is_empty()) {
         past::restore_files(dir, &files)?;
     }
+    if let Some((dir, key_file)) = options.dir.as_ref().zip(options.source.key_file.as_ref()) {
+        past::remember_key_file(dir, key_file)?;
+    }
     let revision = state.finish()?;
     let place = options.dir.as_ref().unwrap_or(&member.data_dir);
     say(&format!("restored {moment} to {}; the store goes on at revision {revision}", place.display()));
@@ -184,6 +187,13 @@ async fn restore(options: &Restore) -> Result<()> {
     if let Some(dir) = &options.dir {
         say(&format!("Start it: {} up --dir {}", program(), quoted_path(dir)));
         say("Give --backup-to again, and --advertise and --config if the cluster had them");
+    }
+    if let Some(key_file) = &options.source.key_file {
+        let flag = format!("--backup-key-file {}", quoted_path(key_file));
+        say(&match options.dir {
+            Some(_) => format!("The folder remembers {flag}, so its next backup is encrypted, too"),
+            None => format!("To encrypt its next backup, too, give {flag} with --backup-to"),
+        });
     }
     Ok(())
 }

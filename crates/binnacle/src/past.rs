@@ -18,6 +18,7 @@ use crate::folder::{self, Folder, write_atomically};
 use crate::pki::Pki;
 
 const FILE: &str = "backup.json";
+const OFF: &str = "off";
 const RETENTION: &str = "168h";
 const PKI: &str = "pki/";
 const SETTINGS: &str = "settings.json";
@@ -28,32 +29,45 @@ const PORTABLE_FLAGS: &[&str] = &["api", "store", "peer", "tls_san", "controller
 /// Remembers the flags, and returns the settings that follow from them and the earlier ones.
 pub(crate) fn choose(given: &BackupFlags, folder: &Folder, pki: &Arc<Pki>) -> Result<Option<Settings>> {
     let earlier: BackupFlags = folder::read_json(folder.path(), FILE)?.unwrap_or_default();
-    let flags = match given.backup_to.as_deref() {
-        Some("off") => BackupFlags::default(),
-        target => BackupFlags {
-            backup_to: target
-                .map(Target::parse)
-                .transpose()?
-                .map(|target| target.to_string())
-                .or(earlier.backup_to.clone()),
-            backup_key_file: given
-                .backup_key_file
-                .as_ref()
-                .map(std::path::absolute)
-                .transpose()?
-                .or(earlier.backup_key_file.clone()),
-            backup_retention: given.backup_retention.clone().or(earlier.backup_retention.clone()),
-        },
-    };
-    ensure!(
-        flags.backup_to.is_some() || given.backup_key_file.is_none() && given.backup_retention.is_none(),
-        "--backup-key-file and --backup-retention need --backup-to"
-    );
+    let flags = merge(given, &earlier)?;
     let settings = settings(&flags, folder.path(), pki)?;
     if flags != earlier {
         folder.write_json(FILE, &flags)?;
     }
     Ok(settings)
+}
+
+/// The key file outlasts `--backup-to off`, so only `--backup-key-file off` leads to an unencrypted backup.
+fn merge(given: &BackupFlags, earlier: &BackupFlags) -> Result<BackupFlags> {
+    let backup_to = match given.backup_to.as_deref() {
+        Some(OFF) => None,
+        Some(target) => Some(Target::parse(target)?.to_string()),
+        None => earlier.backup_to.clone(),
+    };
+    let backup_key_file = match &given.backup_key_file {
+        Some(path) if path == Path::new(OFF) => None,
+        Some(path) => Some(std::path::absolute(path)?),
+        None => earlier.backup_key_file.clone(),
+    };
+
+    if backup_to.is_none() {
+        let has_new_key = given.backup_key_file.is_some() && backup_key_file.is_some();
+        ensure!(
+            !has_new_key && given.backup_retention.is_none(),
+            "--backup-key-file and --backup-retention need --backup-to"
+        );
+        return Ok(BackupFlags { backup_key_file, ..BackupFlags::default() });
+    }
+
+    let backup_retention = given.backup_retention.clone().or(earlier.backup_retention.clone());
+    Ok(BackupFlags { backup_to, backup_key_file, backup_retention })
+}
+
+/// Makes a restored folder encrypt its next backup with the key of its source.
+pub(crate) fn remember_key_file(dir: &Path, key_file: &Path) -> Result<()> {
+    let flags =
+        BackupFlags { backup_key_file: Some(std::path::absolute(key_file)?), ..BackupFlags::default() };
+    write_atomically(&dir.join(FILE), &serde_json::to_vec(&flags)?, 0o644)
 }
 
 /// For a member of `local-cluster`, whose folder has `pki`.
@@ -159,6 +173,10 @@ impl KeyHistory for OwnHistory {
                 rest: answer.rest.map(|rest| rest.from),
             })
         })
+    }
+
+    fn create_revision(&self, key: String) -> BoxFuture<'_, Result<Option<i64>, String>> {
+        Box::pin(async move { self.0.create_revision(key.into()).await.map_err(|error| error.to_string()) })
     }
 }
 

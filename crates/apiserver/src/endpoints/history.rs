@@ -4,7 +4,8 @@
 //! `deletedSinceTime`, the name is ignored, and it returns the last changes of each object that was deleted since, and
 //! whose name begins with `prefix`; `continue` in a large answer is the parameter for its rest. Invariant: the caller
 //! may read the subresource, and may also get or list the objects themselves, so the past shows nobody a kind that is
-//! closed to them. Not here: the search (past.rs).
+//! closed to them. Rights in a namespace reach back only to its creation, because its name may have had another tenant.
+//! Not here: the search (past.rs).
 
 use std::collections::HashSet;
 
@@ -18,6 +19,7 @@ use auth::authz::Attributes;
 use http::{HeaderValue, Response, StatusCode};
 use serde_json::{Map, json};
 use storage::etcd::Stored;
+use storage::resources::NAMESPACES;
 use storage::{group_resource, item};
 
 use super::Call;
@@ -42,13 +44,26 @@ pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Respon
     }
     let limit =
         parameter(&call, "limit", |text| text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit)))?;
-    let keys = keys(&call)?;
-    authorize(&call, &keys).await?;
+
+    let mut keys = keys(&call)?;
+    authorize(&call, &keys, &call.request.info().namespace).await?;
     call.request.notes().withhold_bodies();
+
+    let first_revision = first_visible_revision(&call, &keys, store).await?;
+    if let Keys::Deleted { since_revision, .. } = &mut keys {
+        *since_revision = first_revision.unwrap_or(0).max(*since_revision);
+    }
+
     // One more, for the manager of the oldest change.
     let limit: u32 = limit.unwrap_or(LIMIT_DEFAULT);
     let read = store.read(keys, limit + 1).await;
-    let KeyChanges { changes, limits, rest } = read.map_err(Status::service_unavailable)?;
+    let KeyChanges { mut changes, mut limits, rest } = read.map_err(Status::service_unavailable)?;
+    if let Some(first) = first_revision {
+        changes.retain(|change| change.revision >= first);
+        // Also if nothing was removed, or the sentence would reveal the names of former objects.
+        limits.push(format!("Your rights reach back to the creation of the namespace, at revision {first}."));
+    }
+
     // As text at once, because trees are many times as large.
     let mut body = br#"{"items":["#.to_vec();
     for (place, changes) in changes.chunk_by(|one, next| one.key == next.key).enumerate() {
@@ -135,13 +150,33 @@ fn keys(call: &Call<'_>) -> Result<Keys, Status> {
     })
 }
 
-async fn authorize(call: &Call<'_>, keys: &Keys) -> Result<(), Status> {
-    let asked = Attributes::of_request(call.request.caller(), call.request.info());
+/// The revision that created the request's namespace. `None` for a caller who has the rights in the whole cluster.
+async fn first_visible_revision(
+    call: &Call<'_>,
+    keys: &Keys,
+    store: &dyn KeyHistory,
+) -> Result<Option<i64>, Status> {
+    let namespace = &call.request.info().namespace;
+    if namespace.is_empty() {
+        return Ok(None);
+    }
+    let Err(refusal) = authorize(call, keys, "").await else { return Ok(None) };
+
+    let key = call.server.cacher().key(NAMESPACES.v1(), namespace);
+    let created = store.create_revision(key).await.map_err(Status::service_unavailable)?;
+    created.map(Some).ok_or(refusal)
+}
+
+/// Checks the caller's rights in `namespace`, or in the whole cluster if that is empty.
+async fn authorize(call: &Call<'_>, keys: &Keys, namespace: &str) -> Result<(), Status> {
+    let asked =
+        Attributes { namespace, ..Attributes::of_request(call.request.caller(), call.request.info()) };
     let needed = match keys {
         Keys::One(_) => vec![Attributes { subresource: "", ..asked }],
         // A permission for the name in the path says nothing about other objects.
         Keys::Deleted { .. } => {
-            let all = Attributes { name: "", namespace: &call.namespace, ..asked };
+            let namespace = if call.resource.namespaced { namespace } else { "" };
+            let all = Attributes { name: "", namespace, ..asked };
             vec![all, Attributes { verb: "list", subresource: "", ..all }]
         }
     };

@@ -86,6 +86,10 @@ impl Search {
             return Ok(());
         }
         if !self.found.contains_key(&change.key) {
+            // Such a key must not become `rest`: the caller may have no right to know its name.
+            if self.only_deleted && self.since.is_some_and(|since| change.revision < since.revision) {
+                return Ok(());
+            }
             if self.only_deleted && change.is_deletion() {
                 self.since.get_or_insert(Moment { revision: change.revision, time_ms: 0 });
             }

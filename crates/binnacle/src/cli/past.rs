@@ -13,7 +13,7 @@ pub(crate) struct BackupFlags {
     /// Copy every change and the cluster's keys within seconds to a folder or s3://BUCKET/PREFIX; `off` ends that
     #[arg(long, value_name = "TARGET")]
     pub(crate) backup_to: Option<String>,
-    /// Encrypt the backup with the secret in this file, such as that of `openssl rand -base64 32`
+    /// Encrypt the backup with the secret in this file, such as that of `openssl rand -base64 32`; `off` ends that
     #[arg(long, value_name = "FILE")]
     pub(crate) backup_key_file: Option<PathBuf>,
     /// How far back the backup can restore [default: 168h]

@@ -1,6 +1,6 @@
 //! The continuous backup of stores in real processes, to folders: restore, history and undelete of keys.
 //!
-//! Not here: S3, and objects of a control plane (tests/clients/past.sh).
+//! Not here: S3, and the undelete of objects (tests/clients/past.sh).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::etcd::EtcdCluster;
+use http::Method;
+use kubeclient::{Client, Endpoint, KubeConfig, Transport};
 use rand::Rng as _;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use wire::etcdserverpb as pb;
 
@@ -88,6 +91,23 @@ impl Place {
         })
         .await?;
         Ok(store)
+    }
+
+    /// Starts a control plane, and also returns what it has printed.
+    async fn up(&self, flags: &str) -> Result<(Store, String)> {
+        let address = format!("127.0.0.1:{}", harness::free_ports(1)?[0]);
+        let log = self.0.path().join("up.log");
+        let mut command =
+            self.command(&format!("up --api=0 --peer=0 --store={address} --status-page=off {flags}"));
+        let process = command.env("HOME", self.0.path()).stdout(fs::File::create(&log)?).spawn()?;
+        let store = Store { process, url: format!("http://{address}") };
+
+        let printed = until("the start", async || {
+            let printed = fs::read_to_string(&log)?;
+            ensure!(printed.contains("Ctrl-C stops"));
+            Ok(printed)
+        });
+        Ok((store, printed.await?))
     }
 
     /// Of the only backup in the folder `target`, in order.
@@ -415,5 +435,92 @@ async fn writes_go_on_while_the_target_hangs_or_is_absent() -> Result<()> {
     assert!(
         place.run("backup restore target --revision=2 --data-dir=r")?.starts_with("restored revision 2 ")
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_successor_of_an_encrypted_backup_is_unencrypted_only_on_request() -> Result<()> {
+    let place = Place::new()?;
+    fs::write(place.0.path().join("key"), "a secret that has more than 32 bytes\n")?;
+    let store = place.start("--data-dir=d --backup-to=target --backup-key-file=key").await?;
+    backed_up(&store.url).await?;
+    drop(store);
+
+    // A store remembers no flags, so it must recognize the target.
+    let advice = place.run("backup restore target --key-file=key --data-dir=r")?;
+    assert!(advice.contains("give --backup-key-file key"), "{advice}");
+    let store = place.start("--data-dir=r --backup-to=target").await?;
+    until("the refusal", async || {
+        ensure!(metric(&store.url, "binnacle_backup_failures_total").await? > 0.0);
+        Ok(())
+    })
+    .await?;
+    drop(store);
+
+    place.run("backup restore target --key-file=key --dir=binnacle-data")?;
+    drop(place.up("--backup-to=off").await?);
+    let (store, _) = place.up("--backup-to=second").await?;
+    backed_up(&store.url).await?;
+    drop(store);
+    place.refuses("backup list second", "is encrypted")?;
+
+    let (_store, printed) = place.up("--backup-to=third --backup-key-file=off").await?;
+    assert!(printed.contains("not encrypted"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn rights_in_a_namespace_reach_back_only_to_its_creation() -> Result<()> {
+    const STAGING: &str = "/api/v1/namespaces/staging";
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/staging";
+
+    let place = Place::new()?;
+    let _cluster = place.up("").await?;
+    let endpoint =
+        KubeConfig::load(&place.0.path().join("binnacle-data/admin.kubeconfig"))?.endpoint(None)?;
+    let admin = Client::new(Transport::connect(endpoint.clone())?, "test");
+    let post =
+        async |path: &str, body: Value| anyhow::Ok(admin.request(Method::POST, path, Some(&body)).await?);
+
+    for team in ["former-team", "present-team"] {
+        let object = |name: &str| json!({"metadata": {"name": name, "labels": {"team": team}}});
+        until("the name is free", async || post("/api/v1/namespaces", object("staging")).await).await?;
+        for name in ["payment", team] {
+            post(&format!("{STAGING}/secrets"), object(name)).await?;
+            admin.request(Method::DELETE, &format!("{STAGING}/secrets/{name}"), None).await?;
+        }
+        if team == "former-team" {
+            admin.request(Method::DELETE, STAGING, None).await?;
+        }
+    }
+
+    let metadata = json!({"name": "tenant"});
+    let role = json!({"kind": "ClusterRole", "name": "cluster-admin"});
+    let subjects = json!([{"kind": "ServiceAccount", "name": "tenant"}]);
+    post(
+        &format!("{RBAC}/rolebindings"),
+        json!({"metadata": metadata, "roleRef": role, "subjects": subjects}),
+    )
+    .await?;
+    post(&format!("{STAGING}/serviceaccounts"), json!({"metadata": metadata})).await?;
+    let issued = post(&format!("{STAGING}/serviceaccounts/tenant/token"), json!({"spec": {}})).await?;
+    let bearer_token = issued["status"]["token"].as_str().map(str::to_owned);
+    let tenant = Client::new(
+        Transport::connect(Endpoint { bearer_token, client_identity_pem: None, ..endpoint })?,
+        "test",
+    );
+
+    for path in [
+        format!("{STAGING}/secrets/payment/history"),
+        format!("{STAGING}/secrets/-/history?deletedSinceRevision=1"),
+        format!("{STAGING}/secrets/-/history?deletedSinceTime=2001-01-01T00:00:00Z"),
+        format!("{STAGING}/namespaces/staging/history"),
+    ] {
+        for (client, sees_former) in [(&admin, true), (&tenant, false)] {
+            let shown = client.request(Method::GET, &path, None).await?.to_string();
+            assert!(shown.contains("present-team"), "{path}: {shown}");
+            assert_eq!(shown.contains("former-team"), sees_former, "{path}: {shown}");
+        }
+    }
     Ok(())
 }
