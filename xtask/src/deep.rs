@@ -59,8 +59,8 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "machines",
-        about: "three machines and a kubelet are upgraded under load, from BINNACLE_OLD or a build that has `up --join`",
-        script: r#"BINNACLE_OLD=${BINNACLE_OLD:-$(tests/releases/build.sh 81c5bb57)} \
+        about: "three machines and a kubelet are upgraded under load, from BINNACLE_OLD or 0.2.0",
+        script: r#"BINNACLE_OLD=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)} \
                      tests/clients/machines.sh target/debug/binnacle target/clients/kubernetes/bin"#,
     },
     Suite {

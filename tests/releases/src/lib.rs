@@ -78,6 +78,13 @@ impl Server {
         Server::start(&arguments, dir, url(ports[1]))
     }
 
+    /// Starts `binnacle up` on the addresses that its folder remembers. Its store takes no `ctl`.
+    pub fn member(dir: &Path, flags: &[&str]) -> Result<Server> {
+        let mut arguments = vec!["up".to_owned(), format!("--dir={}", dir.display())];
+        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        Server::start(&arguments, dir, String::new())
+    }
+
     /// Starts the three members in the folder of `binnacle local-cluster`, on the peer ports that it remembers.
     pub fn local_cluster(dir: &Path, flags: &[&str]) -> Result<Server> {
         let ports = harness::free_ports(6)?;
@@ -210,6 +217,28 @@ pub async fn objects(api: &Client) -> Result<Value> {
     Ok(Value::Object(lists))
 }
 
+/// Fails unless the namespace `shop` has these objects.
+pub async fn has_objects(api: &Client, recorded: &[Value]) -> Result<()> {
+    for object in recorded {
+        let (kind, name) = (&object["kind"], object["metadata"]["name"].as_str().context("no name")?);
+        let changed = difference(
+            "",
+            object,
+            &api.request(http::Method::GET, &format!("{}/{name}", list_of(object)?), None).await?,
+        );
+        ensure!(changed.is_none(), "{kind} {name}: {changed:?}");
+    }
+    Ok(())
+}
+
+/// The path of the object's kind in the namespace `shop`.
+pub fn list_of(object: &Value) -> Result<String> {
+    let (version, kind) =
+        (object["apiVersion"].as_str().context("no version")?, object["kind"].as_str().context("no kind")?);
+    let root = if version == "v1" { "api" } else { "apis" };
+    Ok(format!("/{root}/{version}/namespaces/shop/{}s", kind.to_lowercase()))
+}
+
 /// Finds the first value of `then` that is missing in `now`. Additional values are allowed, because later builds may
 /// add fields.
 pub fn difference(path: &str, then: &Value, now: &Value) -> Option<String> {
@@ -286,7 +315,8 @@ pub fn pack(release: &Path, name: &str, from: &Path) -> Result<()> {
     run(&mut tar)
 }
 
-fn run(command: &mut Command) -> Result<()> {
+/// Fails unless the command succeeds.
+pub fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot run {command:?}"))?;
     ensure!(status.success(), "{command:?} ended with {status}");
     Ok(())

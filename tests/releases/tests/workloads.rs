@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use kubeclient::{Client, Patch};
-use releases::{AT_REST, Server, difference, releases, unpack, until};
+use releases::{AT_REST, Server, has_objects, list_of, releases, unpack, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -45,16 +45,7 @@ async fn check(release: &Path, command: &str) -> Result<()> {
 
 async fn has_its_objects(release: &Path, command: &str, recorded: &[Value]) -> Result<()> {
     let (mut server, _dir) = start(release, command, AT_REST)?;
-    let api = server.api().await?;
-    for object in recorded {
-        let (kind, name) = (&object["kind"], object["metadata"]["name"].as_str().context("no name")?);
-        let changed = difference(
-            "",
-            object,
-            &api.request(http::Method::GET, &format!("{}/{name}", list_of(object)?), None).await?,
-        );
-        ensure!(changed.is_none(), "{kind} {name}: {changed:?}");
-    }
+    has_objects(&server.api().await?, recorded).await?;
     server.stop()
 }
 
@@ -85,13 +76,6 @@ async fn reconcile(api: &Client, plural: &str, name: &str) -> Result<()> {
         Ok(status["observedGeneration"] == *generation && is_current)
     })
     .await
-}
-
-fn list_of(object: &Value) -> Result<String> {
-    let (version, kind) =
-        (object["apiVersion"].as_str().context("no version")?, object["kind"].as_str().context("no kind")?);
-    let root = if version == "v1" { "api" } else { "apis" };
-    Ok(format!("/{root}/{version}/namespaces/shop/{}s", kind.to_lowercase()))
 }
 
 fn identities<'a>(objects: impl IntoIterator<Item = &'a Value>) -> BTreeSet<String> {
