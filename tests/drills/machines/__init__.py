@@ -1,0 +1,1 @@
+"""Drills of `binnacle up` on several machines. The README lists the modules."""

@@ -1,0 +1,164 @@
+"""One machine: its `binnacle up`, the commands that are typed on it, and what the drill knows about its folder."""
+
+import dataclasses
+import enum
+import shlex
+import shutil
+import subprocess
+import sysconfig
+import time
+from pathlib import Path
+
+from .hardware import Disk, Port
+from .outcome import PATIENCE_S, Broken, Law, require
+
+FAKETIME = Path(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1")
+BEGAN = time.monotonic()
+
+
+class History(enum.Enum):
+    """Whose data a machine may serve."""
+
+    # The cluster's, or none.
+    SHARED = enum.auto()
+    # A recovery or a restore went on without this machine.
+    LEFT_BEHIND = enum.auto()
+    # The operator has asked for another cluster on this machine.
+    OWN = enum.auto()
+
+
+@dataclasses.dataclass
+class Typed:
+    status: int
+    output: str
+
+
+def note(text: str) -> None:
+    """Adds to the transcript."""
+    print(f"{time.monotonic() - BEGAN:6.1f} {text.rstrip()}".replace("\n", "\n" + " " * 13), flush=True)
+
+
+class Machine:
+    def __init__(self, root: Path, logs: Path, label: str, address: str, program: Path) -> None:
+        self.label = label
+        self.program = program
+        self.port = Port(root, label, address)
+        self.disk = Disk(root / label)
+        self.folder = self.disk.path / "binnacle-data"
+        self.clock = root / f"{label}.clock"
+        self.log = logs / f"{label}.log"
+        self.log.write_text("")
+
+        self.process: subprocess.Popen[bytes] | None = None
+        self.output_offset = 0
+        # Of the command that founded or joined, as a unit file would repeat them.
+        self.first_flags: list[str] = []
+        # For the next start only.
+        self.next_flags: list[str] = []
+
+        self.is_member = False
+        self.is_lost = False
+        # Its folder was changed by hand, and it has not served since.
+        self.is_damaged = False
+        self.history = History.SHARED
+        # The writes that its folder is known to have.
+        self.held: set[str] = set()
+
+    def __repr__(self) -> str:
+        return self.label
+
+    @property
+    def host_name(self) -> str:
+        return f"{self.label}.drill.test"
+
+    def is_running(self) -> bool:
+        process = self.process
+        return process is not None and process.poll() is None
+
+    def has_ended_by_itself(self) -> bool:
+        return self.process is not None and not self.is_running()
+
+    def is_ready(self) -> bool:
+        return self.is_running() and "Ctrl-C stops" in self.output()
+
+    def has_wrong_clock(self) -> bool:
+        return self.clock.exists() and self.clock.read_text() != "+0"
+
+    def set_clock(self, offset: str) -> None:
+        require(FAKETIME.exists(), "libfaketime is not installed")
+        new = self.clock.with_suffix(".new")
+        new.write_text(offset)
+        new.replace(self.clock)
+
+    def output(self) -> str:
+        """Of the last start."""
+        return self.log.read_bytes()[self.output_offset :].decode(errors="replace")
+
+    def start(self, *flags: str) -> None:
+        require(not self.is_running(), f"{self} runs already")
+        arguments = ["up", *flags, *self.next_flags]
+        self.next_flags = []
+        note(f"  {self}$ binnacle {shlex.join(arguments)} &")
+
+        with self.log.open("a") as log:
+            print(f"--- {time.monotonic() - BEGAN:.1f} s: {shlex.join(arguments)}", file=log, flush=True)
+            self.output_offset = log.tell()
+            self.process = subprocess.Popen(self.command(arguments), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.terminate()
+            try:
+                self.process.wait(PATIENCE_S)
+            except subprocess.TimeoutExpired:
+                raise Broken(Law.COMMANDS, f"{self} does not end on SIGTERM") from None
+        self.process = None
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+        self.process = None
+
+    def delete(self, path: Path) -> None:
+        """Deletes the folder, or its data."""
+        require(not self.is_running(), f"{self} still runs")
+        if path.exists():
+            shutil.rmtree(path)
+        self.disk.sync()
+        self.forget_data()
+
+    def forget_data(self) -> None:
+        self.held = set()
+        self.history = History.SHARED
+        self.is_damaged = True
+
+    def type(self, *arguments: str, limit_s: float = PATIENCE_S, variables: dict[str, str] | None = None) -> Typed:
+        """Runs `binnacle` without a terminal, and interrupts it after the limit."""
+        command = ["timeout", "--kill-after=5", str(limit_s), *self.command(list(arguments), **(variables or {}))]
+        ended = subprocess.run(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+        )
+
+        shown = [line for line in ended.stdout.splitlines() if not line.startswith("ok ")]
+        note("\n".join([f"  {self}$ binnacle {shlex.join(arguments)} -> {ended.returncode}", *shown]))
+        return Typed(ended.returncode, ended.stdout)
+
+    def succeed(self, *arguments: str) -> str:
+        typed = self.type(*arguments)
+        if typed.status != 0:
+            raise Broken(Law.COMMANDS, f"`binnacle {shlex.join(arguments)}` fails on {self}: {typed.output}")
+        return typed.output
+
+    def command(self, arguments: list[str], **variables: str) -> list[str]:
+        variables = {"HOME": str(self.disk.path), "PATH": str(self.program.parent), **variables}
+        if self.clock.exists():
+            variables |= {
+                "LD_PRELOAD": str(FAKETIME),
+                "FAKETIME_TIMESTAMP_FILE": str(self.clock),
+                "FAKETIME_CACHE_DURATION": "1",
+                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            }
+
+        assignments = [f"{name}={value}" for name, value in variables.items()]
+        return [*self.port.prefix, "env", "-i", "-C", variables["HOME"], *assignments, "binnacle", *arguments]

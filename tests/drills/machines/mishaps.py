@@ -1,0 +1,131 @@
+"""Steps that happen to a machine: to its power, cable, address, clock and folder."""
+
+import signal
+import time
+
+from .cluster import Cluster
+from .expectations import serving
+from .hardware import run
+from .machine import History, Machine
+from .outcome import require
+from .script import step
+
+
+@step
+def network(cluster: Cluster, prefix: str) -> None:
+    """The first three numbers of the addresses that machines get from now on."""
+    cluster.network = prefix
+
+
+@step
+def wait(_: Cluster, seconds: str) -> None:
+    """Time passes."""
+    time.sleep(float(seconds))
+
+
+@step
+def kill(_: Cluster, *machines: Machine) -> None:
+    """SIGKILL."""
+    for machine in machines:
+        machine.kill()
+
+
+@step
+def cut_power(_: Cluster, *machines: Machine) -> None:
+    """The machines go off together, and lose what was not synced."""
+    for machine in machines:
+        if machine.process:
+            machine.process.send_signal(signal.SIGKILL)
+
+    for machine in machines:
+        machine.kill()
+        machine.disk.cut_power()
+    for machine in machines:
+        machine.disk.restore_power()
+
+
+@step
+def lose(_: Cluster, *machines: Machine) -> None:
+    """The machines are gone for good. A later `join` is that of a replacement."""
+    for machine in machines:
+        machine.kill()
+        machine.delete(machine.folder)
+        machine.is_lost = True
+
+
+@step
+def unplug(_: Cluster, *machines: Machine) -> None:
+    """The switch drops the machines' packets."""
+    for machine in machines:
+        machine.port.set_plugged(False)
+
+
+@step
+def plug(_: Cluster, *machines: Machine) -> None:
+    """The link comes up."""
+    for machine in machines:
+        machine.port.set_plugged(True)
+
+
+@step
+def move(cluster: Cluster, *machines: Machine) -> None:
+    """The machines get new addresses, and their DNS names follow."""
+    for machine in machines:
+        machine.port.set_address(cluster.new_address())
+        machine.first_flags = []
+        cluster.publish_address(machine)
+
+
+@step
+def clock(_: Cluster, machine: Machine, offset: str) -> None:
+    """Sets the clock: +0, -2h, +400d or 1970. The first time, the member must be stopped."""
+    require(machine.clock.exists() or not machine.is_running(), f"{machine} runs with the real clock")
+    machine.set_clock(f"-{int(time.time()) - 100}" if offset == "1970" else offset)
+
+
+@step
+def empty(cluster: Cluster, machine: Machine) -> None:
+    """Deletes data/ and keeps the rest of the folder."""
+    intact_others(cluster, machine)
+    machine.delete(machine.folder / "data")
+
+
+@step
+def reinstall(cluster: Cluster, machine: Machine) -> None:
+    """Deletes the folder and types `up --advertise`, which founds another cluster at a member's address."""
+    intact_others(cluster, machine)
+    machine.delete(machine.folder)
+    machine.history = History.OWN
+    machine.first_flags = []
+    machine.start("--advertise", cluster.advertised(machine))
+
+
+@step
+def save_folder(cluster: Cluster, machine: Machine) -> None:
+    """Copies the folder of a stopped member away."""
+    require(machine.folder.exists() and not machine.is_running(), f"{machine} is no stopped member")
+    copy = cluster.root / f"{machine}.saved"
+    run("rm", "-rf", copy)
+    run("cp", "-a", machine.folder, copy)
+    cluster.saved[copy] = machine.held
+
+
+@step
+def put_folder(cluster: Cluster, source: Machine, machine: Machine, part: str = "") -> None:
+    """Replaces a machine's folder, or a part such as `data`, with the saved one of the source."""
+    copy = cluster.root / f"{source}.saved"
+    require(copy in cluster.saved, f"the folder of {source} was not saved")
+    if machine.is_member:
+        # No protocol keeps a write that most disks have silently forgotten, so the others get all writes first.
+        serving(cluster, *intact_others(cluster, machine))
+
+    machine.delete(machine.folder / part)
+    run("cp", "-a", copy / part, machine.folder / part)
+    machine.disk.sync()
+
+
+def intact_others(cluster: Cluster, machine: Machine) -> list[Machine]:
+    others = [member for member in cluster.members() if member is not machine]
+    require(machine.is_member and len(others) >= 2, f"{machine} is not one of three members or more")
+    require(not any(other.is_damaged for other in others), "another folder is damaged already")
+    return others
