@@ -13,7 +13,7 @@ mod streams;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mvcc::Proposal;
 use openraft::EntryPayload as RaftPayload;
-use openraft::raft::{StreamAppendError, TransferLeaderError, TransferLeaderRequest};
+use openraft::raft::{AppendError, TransferLeaderError, TransferLeaderRequest};
 
 pub use questions::MembershipError;
 pub(crate) use questions::*;
@@ -155,7 +155,7 @@ fn membership_from(bytes: &[u8]) -> Decoded<(Membership, usize)> {
     let (record, used): (MembershipRecord, usize) =
         bincode::decode_from_slice(bytes, bincode_config()).map_err(|_| malformed("membership"))?;
     // No build writes a membership without voters; a missing membership is encoded differently.
-    if record.configs.is_empty() {
+    if record.configs.is_empty() || record.configs.iter().any(Vec::is_empty) {
         return Err(malformed("membership"));
     }
     let configs = record.configs.into_iter().map(|set| set.into_iter().collect()).collect();
@@ -267,18 +267,18 @@ pub(crate) fn append_request(mut bytes: Bytes) -> Decoded<(AppendRequest, Option
     Ok((AppendRequest { vote, prev_log_id, entries, leader_commit }, stored))
 }
 
-pub(crate) fn append_result_bytes(result: &StreamAppendResult) -> Bytes {
+pub(crate) fn append_result_bytes(result: &AppendResult) -> Bytes {
     let mut out = BytesMut::with_capacity(20);
     match result {
         Ok(id) => {
             out.put_u8(0);
             put_log_id(&mut out, id.as_ref());
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id: id, .. }) => {
             out.put_u8(1);
             put_log_id(&mut out, Some(id));
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(&mut out, vote);
         }
@@ -286,12 +286,15 @@ pub(crate) fn append_result_bytes(result: &StreamAppendResult) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn append_result(mut bytes: Bytes) -> Decoded<StreamAppendResult> {
+pub(crate) fn append_result(mut bytes: Bytes) -> Decoded<AppendResult> {
     let what = "append answer";
     Ok(match take_u8(&mut bytes, what)? {
         0 => Ok(take_log_id(&mut bytes)?),
-        1 => Err(StreamAppendError::Conflict(take_log_id(&mut bytes)?.ok_or(malformed(what))?)),
-        2 => Err(StreamAppendError::HigherVote(take_vote(&mut bytes)?)),
+        1 => Err(AppendError::Conflict {
+            log_id: take_log_id(&mut bytes)?.ok_or(malformed(what))?,
+            hint: None,
+        }),
+        2 => Err(AppendError::HigherVote(take_vote(&mut bytes)?)),
         _ => return Err(unknown(what)),
     })
 }
@@ -302,13 +305,17 @@ pub(crate) fn vote_request_bytes(request: &VoteRequest) -> Bytes {
     let mut out = BytesMut::with_capacity(40);
     put_vote(&mut out, &request.vote);
     put_log_id(&mut out, request.last_log_id.as_ref());
-    out.put_u8(u8::from(request.leadership_transfer));
+    out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
     out.freeze()
 }
 
+/// The bytes do not name the leader that asked for a transfer. It led the term before; the receiver fills in its id.
 pub(crate) fn vote_request(mut bytes: Bytes) -> Decoded<VoteRequest> {
     let mut request = VoteRequest::new(take_vote(&mut bytes)?, take_log_id(&mut bytes)?);
-    request.leadership_transfer = take_bool(&mut bytes, "vote request")?;
+    if take_bool(&mut bytes, "vote request")? {
+        let term_before = request.vote.leader_id.term.saturating_sub(1);
+        request.leadership_transfer_from = Some(Vote::new_committed(term_before, 0));
+    }
     Ok(request)
 }
 

@@ -114,13 +114,13 @@ fn append_samples() -> Vec<Vec<u8>> {
 }
 
 fn answer_samples() -> Vec<Vec<u8>> {
-    use openraft::raft::{StreamAppendError, TransferLeaderError};
+    use openraft::raft::{AppendError, TransferLeaderError};
     let id = log_id(6, 10);
     let mut samples: Vec<Vec<u8>> = [
         Ok(None),
         Ok(Some(id)),
-        Err(StreamAppendError::Conflict(id)),
-        Err(StreamAppendError::HigherVote(Vote::new(7, 3))),
+        Err(AppendError::Conflict { log_id: id, hint: None }),
+        Err(AppendError::HigherVote(Vote::new(7, 3))),
     ]
     .iter()
     .map(|result| codec::append_result_bytes(result).to_vec())
@@ -137,7 +137,7 @@ fn answer_samples() -> Vec<Vec<u8>> {
 
 fn vote_samples() -> Vec<Vec<u8>> {
     let mut request = VoteRequest::new(Vote::new(7, 3), Some(log_id(6, 10)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(Vote::new_committed(6, 1));
     let response = VoteResponse::new(Vote::new_committed(7, 3), Some(log_id(6, 10)), true);
     let transfer =
         openraft::raft::TransferLeaderRequest::new(Vote::new_committed(7, 3), 2, Some(log_id(6, 10)));

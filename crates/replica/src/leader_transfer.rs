@@ -11,8 +11,8 @@ use crate::codec::{Answer, MembershipError, Question, VotingStatus};
 
 /// Pause between two questions to a successor that is in quarantine.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// If the successor does not take over within this time, the request is repeated.
-const TRANSFER_RETRY: Duration = Duration::from_millis(300);
+/// Time for the successor to say whether it is in quarantine.
+const QUESTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// etcd's `MoveLeader`; only on the leader.
 pub(crate) async fn move_leader(cluster: &Cluster, to: u64) -> Result<(), MembershipError> {
@@ -29,51 +29,33 @@ pub(crate) async fn move_leader(cluster: &Cluster, to: u64) -> Result<(), Member
     if transfer(cluster, to, cluster.config.request_timeout).await {
         return Ok(());
     }
-    // The leader refuses writes once a transfer has begun, so the successor must be reachable.
-    if cluster.leads()
-        && let Some(other) = best_successor(cluster).await
-    {
-        let timeout = cluster.election_timeout();
-        tracing::warn!(
-            to = format!("{other:x}"),
-            "the transferee did not take over, transferring leadership to another member"
-        );
-        transfer(cluster, other, timeout).await;
-    }
     Err(MembershipError::LeaderTransferTimeout)
 }
 
-/// openraft sends the request to the successor once, and refuses writes from then on. If that message were lost,
-/// the leader would refuse writes for ever. So it is repeated until another member leads. A successor in quarantine
-/// is awaited first, because it would not take over, and needs a write to end its quarantine.
+/// Returns whether `to` leads. If it does not take over within an election timeout, this member campaigns again
+/// (timers.rs). A successor in quarantine is awaited first, because it would not take over, and needs a write to end
+/// its quarantine.
 pub(crate) async fn transfer(cluster: &Cluster, to: u64, timeout: Duration) -> bool {
     let deadline = Instant::now() + timeout;
+    let term = cluster.leadership.borrow().term;
     while is_in_quarantine(cluster, to).await {
-        if Instant::now() + TRANSFER_RETRY >= deadline {
+        if Instant::now() + QUESTION_TIMEOUT >= deadline {
             return false;
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    let me = cluster.me();
-    let mut leadership = cluster.leadership.clone();
-    while Instant::now() < deadline {
-        if cluster.raft.trigger().transfer_leader(to).await.is_err() {
-            return false;
-        }
-        let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != me));
-        let round = deadline.min(Instant::now() + TRANSFER_RETRY);
-        match tokio::time::timeout_at(round, moved).await {
-            Ok(Ok(now)) => return now.leader == Some(to),
-            Ok(Err(_)) => return false,
-            Err(_) => {}
-        }
+
+    if cluster.raft.trigger().transfer_leader(to).await.is_err() {
+        return false;
     }
-    false
+    let mut leadership = cluster.leadership.clone();
+    let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+    matches!(tokio::time::timeout_at(deadline, elected).await, Ok(Ok(now)) if now.leader == Some(to))
 }
 
 /// According to the member's own answer.
 async fn is_in_quarantine(cluster: &Cluster, id: u64) -> bool {
-    let answer = cluster.ask(id, &Question::WhoAreYou, Instant::now() + TRANSFER_RETRY).await;
+    let answer = cluster.ask(id, &Question::WhoAreYou, Instant::now() + QUESTION_TIMEOUT).await;
     matches!(answer, Ok(Answer::Description(description)) if description.voting_status != VotingStatus::Votes)
 }
 

@@ -129,10 +129,6 @@ impl LogStore {
         self.shared.memory.lock().last
     }
 
-    pub(crate) fn contains(&self, id: &LogId) -> bool {
-        self.shared.memory.lock().terms.term_of(id.index) == Some(id.leader_id.term)
-    }
-
     /// The last vote, saved or about to be saved. Other members learn of a vote only after it is here.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared.memory.lock().vote

@@ -23,7 +23,7 @@ use crate::config::Member;
 use crate::peers::AskError;
 use crate::planted::{self, Bug};
 use crate::raft::Raft;
-use crate::raft_types::Node;
+use crate::raft_types::{JointChange, Node};
 use crate::read_index::{ReadError, ReadIndex};
 use crate::state::State;
 
@@ -260,15 +260,22 @@ impl MembershipChanges {
 
     async fn commit_change(
         &self,
-        members: ChangeMembers<u64, Node>,
+        mut members: ChangeMembers<u64, Node>,
         retain: bool,
     ) -> Result<u64, MembershipError> {
         let deadline = Instant::now() + self.cluster.config.request_timeout;
         loop {
             let timed_out = MembershipError::Timeout { waited: self.cluster.config.request_timeout };
-            let attempt = self.cluster.raft.change_membership(members.clone(), retain);
+            let attempt = self.cluster.raft.change_membership(JointChange(members.clone()), retain);
             let result = tokio::time::timeout_at(deadline, attempt).await.map_err(|_| timed_out)?;
             let error = match result {
+                Ok(response)
+                    if response.membership.as_ref().is_some_and(|now| now.get_joint_config().len() > 1) =>
+                {
+                    // A change without an effect leaves the joint configuration.
+                    members = ChangeMembers::AddVoterIds(BTreeSet::new());
+                    continue;
+                }
                 Ok(response) => return Ok(response.log_id.index),
                 Err(RaftError::Fatal(_)) => return Err(MembershipError::Stopped),
                 Err(RaftError::APIError(error)) => error,
@@ -318,20 +325,11 @@ impl MembershipChanges {
         }
     }
 
-    /// Makes the connections to all members follow their peer URLs.
-    fn follow_peer_urls(&self) {
-        let membership = self.cluster.raft.server_metrics().borrow_watched().membership_config.clone();
-        for (id, node) in membership.nodes().filter(|(id, _)| **id != self.cluster.me()) {
-            // A call to that member reports an invalid URL.
-            drop(self.cluster.peers.link(*id, node));
-        }
-    }
-
     /// Promotes members that were added as voters and have caught up.
     async fn promote_joined(&self) {
         let joined: Vec<u64> = self.state.with_core(|core| {
             let membership = core.position.membership.membership();
-            let learners: BTreeSet<u64> = membership.learner_ids().collect();
+            let learners: BTreeSet<u64> = membership.non_write_voter_ids().collect();
             membership
                 .nodes()
                 .filter(|(id, node)| node.joining && learners.contains(id))

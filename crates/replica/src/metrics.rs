@@ -313,7 +313,7 @@ pub struct Metrics {
     pub read_indexes_failed: u64,
     pub snapshots_sent: u64,
     pub snapshots_received: u64,
-    /// Heartbeats that were answered before earlier appends were on disk.
+    /// Heartbeats that were answered while Raft was busy.
     pub heartbeats_answered_early: u64,
     /// Heartbeats that this member sent more than two intervals after the previous one.
     pub heartbeats_late: u64,

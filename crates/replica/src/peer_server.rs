@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::AppendEntriesResponse;
 use supervise::Tasks;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -41,7 +40,7 @@ use crate::storage::Storage;
 use crate::voting::Voting;
 pub(crate) use snapshot::SnapshotReceiver;
 
-/// A heartbeat is answered after this time even if earlier appends are not on disk yet.
+/// A heartbeat is answered after this time even if openraft is busy.
 const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(5);
 const QUARANTINED_TEXT: &str = "the member is quarantined and gives no votes";
 const VOTES_LOST_TEXT: &str = "the member may have forgotten a vote and follows no leader of an earlier term";
@@ -192,38 +191,37 @@ impl Peer for Service {
             return Err(Status::unavailable(VOTES_LOST_TEXT));
         }
         self.contact.touch();
-        let prev = rpc.prev_log_id;
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
+        let last = rpc.last_log_id();
         let (vote, is_heartbeat) = (rpc.vote, rpc.entries.is_empty());
         let raft = self.cluster.raft.clone();
         let append = async move { raft.append_entries(rpc).await };
         tokio::pin!(append);
-        let response = tokio::select! {
+        let result = tokio::select! {
             response = &mut append => response.map_err(stopped)?,
             () = tokio::time::sleep(HEARTBEAT_DELAY_MAX), if is_heartbeat => {
-                // The answer normally waits until earlier appends are on disk. A heartbeat only asks whether this
-                // member still follows the leader, and that is already known: its vote is accepted.
+                // openraft answers nothing while it installs a snapshot or waits to purge. A heartbeat only asks whether
+                // this member still follows the leader, and that is already known: its vote is accepted.
                 if self.cluster.raft.metrics().borrow_watched().vote == vote {
                     self.counters.heartbeats_answered_early.fetch_add(1, Ordering::Relaxed);
-                    AppendEntriesResponse::Success
+                    Ok(last)
                 } else {
                     append.await.map_err(stopped)?
                 }
             }
-        };
-        let result = match (&response, prev) {
-            (AppendEntriesResponse::Conflict, None) => {
-                return Err(Status::internal("conflict at the log's start"));
-            }
-            _ => response.into_stream_result(prev, last),
         };
         Ok(Response::new(frame(codec::append_result_bytes(&result))))
     }
 
     async fn vote(&self, request: Request<Frame>) -> Answered<Frame> {
         let from = self.check_voter(&request)?;
-        let rpc = codec::vote_request(request.into_inner().payload)
+        let mut rpc = codec::vote_request(request.into_inner().payload)
             .map_err(|error| self.malformed(from, &error))?;
+        if let Some(source) = rpc.leadership_transfer_from {
+            // A term has one leader, so this member's vote of that term names it.
+            rpc.leadership_transfer_from =
+                self.storage.log.vote().filter(|own| own.leader_id.term == source.leader_id.term);
+        }
+
         let response = self.cluster.raft.vote(rpc).await.map_err(stopped)?;
         Ok(Response::new(frame(codec::vote_response_bytes(&response))))
     }
@@ -234,7 +232,14 @@ impl Peer for Service {
             .map_err(|error| self.malformed(from, &error))?;
         let campaigns = &self.cluster.peers.campaigns;
         let precedes = campaigns.own_precedes(&self.cluster.config, self.storage.log.last(), &rpc);
-        let mut response = self.cluster.raft.pre_vote(rpc).await.map_err(stopped)?;
+        let mut response = self.cluster.raft.pre_vote(rpc.clone()).await.map_err(stopped)?;
+
+        // A leader that campaigns has given up its lease. openraft heeds that only in votes, so a cluster that restarts
+        // would wait for an election timeout.
+        let is_from_leader = response.vote.committed && response.vote.leader_id.voted_for == from;
+        let is_current = rpc.vote > response.vote && rpc.last_log_id >= response.last_log_id;
+        response.vote_granted |= is_from_leader && is_current;
+
         response.vote_granted &= !precedes;
         if response.vote_granted {
             campaigns.support_other();

@@ -30,6 +30,7 @@ use futures_util::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use supervise::Tasks;
 use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
@@ -87,6 +88,8 @@ pub(crate) struct Link {
     /// Notified when the member needs the commit index (appends.rs).
     commit_wanted: Arc<Notify>,
     confirmations: Arc<Semaphore>,
+    /// The link to its former URLs, and when this one replaced it.
+    former: Mutex<Option<(Arc<Link>, Instant)>>,
 }
 
 impl Peers {
@@ -123,6 +126,7 @@ impl Peers {
         if let Some(link) = links.get(&id)
             && link.urls == node.peer_urls
         {
+            link.former.lock().take_if(|(_, replaced)| replaced.elapsed() > self.answer_timeout);
             return Ok(link.clone());
         }
         let meter = Arc::new(Meter::default());
@@ -137,14 +141,10 @@ impl Peers {
             metadata: self.metadata(id),
             commit_wanted: Arc::default(),
             confirmations: Arc::new(Semaphore::new(CONFIRMATIONS_MAX)),
+            former: Mutex::new(links.get(&id).map(|former| (former.clone(), Instant::now()))),
         });
         links.insert(id, link.clone());
         Ok(link)
-    }
-
-    /// The connections to the URLs that `link` was last called with.
-    fn current_link(&self, id: u64) -> Option<Arc<Link>> {
-        self.links.lock().get(&id).cloned()
     }
 
     /// Sends a follower the commit index, if the leader holds it back.

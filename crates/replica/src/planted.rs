@@ -75,8 +75,6 @@ pub enum Bug {
     JointNotFinished,
     /// Leases get no time back when a lost quorum returns.
     NoTimeAfterOutage,
-    /// A heartbeat fails if its answer takes longer than the heartbeat interval.
-    HeartbeatTimesOutEarly,
     /// The confirmation of a read fails after 500 ms, whatever the election timeout.
     FixedReadTimeout,
     /// A direct stream fails if a whole frame takes long, although its bytes arrive.
@@ -85,8 +83,6 @@ pub enum Bug {
     SnapshotStartsOver,
     /// The leader purges the entries that the receiver of a snapshot needs next.
     LogNotRetained,
-    /// A leader replicates to the peer URLs that a follower had at the election.
-    PeerUrlsIgnored,
     /// A leader whose disk is stalled goes on leading.
     StalledLeaderStays,
     /// The directory is not synced after a running member has defragmented its state file.

@@ -1,7 +1,6 @@
 //! Cuts the log behind the durable position of the state file.
 //!
-//! openraft's own schedule is off: its purge may overtake queued applies (openraft issue 2116), and then the member
-//! panics. This one stays behind the *durable* applied index and keeps many more entries than apply can lag.
+//! openraft's own schedule is off: it only counts entries, and knows neither that position nor the log's size.
 //!
 //! A follower that gets a snapshot needs the entries behind it. They stay until it has caught up or is given up;
 //! otherwise it would get one snapshot after another on a slow link.

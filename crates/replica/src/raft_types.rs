@@ -1,6 +1,7 @@
 //! Type configuration of openraft: standard Raft terms (one leader per term), `u64` member ids, and entries whose
 //! payload has the same bytes in the log and in messages.
 
+mod joint_change;
 mod responder;
 
 use std::fmt;
@@ -10,6 +11,7 @@ use openraft::impls::leader_id_std;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use joint_change::JointChange;
 use responder::WriteResponder;
 pub(crate) use responder::{RefusalReceiver, write_responder};
 
@@ -52,7 +54,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Payload, u64, Node>;
+    type Membership = Membership;
+    type MembershipEdit = JointChange;
+    type Payload = EntryPayload;
     type Entry = openraft::Entry<CommittedLeaderId<u64>, Self::Payload>;
     #[allow(deprecated, reason = "the alternative is one more direct dependency for the same type")]
     type AsyncRuntime = openraft::impls::TokioRuntime;
@@ -69,14 +73,14 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 pub(crate) type Vote = openraft::impls::Vote<leader_id_std::LeaderId<u64, u64>>;
-pub(crate) type EntryPayload = openraft::EntryPayload<Payload, u64, Node>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 pub(crate) type RaftEntry = openraft::Entry<CommittedLeaderId<u64>, EntryPayload>;
 pub(crate) type Membership = openraft::Membership<u64, Node>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, u64, Node>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, u64, Node>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, Membership>;
 pub(crate) type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-pub(crate) type StreamAppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 

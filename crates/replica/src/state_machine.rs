@@ -55,7 +55,7 @@ pub(crate) struct StateMachine {
 }
 
 type SnapshotOf =
-    openraft::Snapshot<openraft::vote::leader_id_std::CommittedLeaderId<u64>, u64, Node, SnapshotBody>;
+    openraft::Snapshot<openraft::vote::leader_id_std::CommittedLeaderId<u64>, Membership, SnapshotBody>;
 
 struct Decoded {
     log_id: LogId,

@@ -1,8 +1,7 @@
 //! Raft's two timers: a leader sends heartbeats, and a follower that gets none campaigns.
 //!
-//! openraft's own timers are off. It uses its heartbeat interval also as the timeout of a heartbeat, and its election
-//! timeout also as the timeout of a vote and as the leader's lease. With etcd's values these would fail at a round trip
-//! of 100 ms. So all three are set to about one election timeout (start/assemble.rs), and this file says when to act.
+//! openraft's own timers are off. Its followers wait for the leader's lease and then for an election timeout, which
+//! doubles the time without a leader, and its heartbeat timer also wakes the only member of a cluster.
 //!
 //! Where a round trip is longer than the random part of the timers, two followers would campaign at once and split the
 //! votes. So pre-votes decide between them (peers/campaigns.rs).
@@ -16,6 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +80,7 @@ async fn election_timeout(cluster: &Cluster) -> Option<()> {
     let (after_leader, after_vote) = (rand::random_range(AFTER_LEADER), rand::random_range(AFTER_VOTE));
     let began = Instant::now();
     loop {
-        wait_until(&cluster.raft, |raft| !raft.state.is_leader()).await?;
+        end_of_leadership(cluster).await?;
         let vote =
             cluster.raft.with_raft_state(|state| (state.vote_ref().committed, state.vote_last_modified()));
         let (has_leader, renewed) = vote.await.ok()?;
@@ -96,4 +96,16 @@ async fn election_timeout(cluster: &Cluster) -> Option<()> {
             _ => return Some(()),
         }
     }
+}
+
+/// Resolves when this member does not lead. Until then openraft's election timer is on: on a leader it only ends a
+/// failed transfer of the leadership, by a new election.
+async fn end_of_leadership(cluster: &Cluster) -> Option<()> {
+    let leads = cluster.raft.server_metrics().borrow_watched().state.is_leader();
+    if leads {
+        cluster.raft.runtime_config().elect(true);
+        wait_until(&cluster.raft, |raft| !raft.state.is_leader()).await?;
+        cluster.raft.runtime_config().elect(false);
+    }
+    Some(())
 }

@@ -30,7 +30,6 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("bolt", &[]),
     ("yaml", &[]),
     ("jwt", &[]),
-    ("base2histogram", &[]),
     ("apimachinery", &["duration", "yaml"]),
     ("cel", &["apimachinery"]),
     ("placement", &["apimachinery"]),

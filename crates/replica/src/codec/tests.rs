@@ -205,7 +205,7 @@ fn the_bytes_of_peer_messages_do_not_change() {
         leader_commit: None,
     };
     let mut vote = VoteRequest::new(Vote::new(7, 3), Some(id));
-    vote.leadership_transfer = true;
+    vote.leadership_transfer_from = Some(Vote::new_committed(6, 1));
     let transfer = TransferLeaderRequest::new(Vote::new_committed(7, 3), 2, Some(id));
     let changed = TransferLeaderError::VoteChanged { expected: Vote::new(7, 3), actual: Vote::new(8, 2) };
     let not_flushed = TransferLeaderError::LogNotFlushed { expected: Some(id), actual: None };
@@ -216,8 +216,8 @@ fn the_bytes_of_peer_messages_do_not_change() {
         ("append", append_request_bytes(&append, None)),
         ("append, stored", append_request_bytes(&append, Some(&id))),
         ("append answer", append_result_bytes(&Ok(Some(id)))),
-        ("append conflict", append_result_bytes(&Err(StreamAppendError::Conflict(id)))),
-        ("append higher vote", append_result_bytes(&Err(StreamAppendError::HigherVote(Vote::new(8, 2))))),
+        ("append conflict", append_result_bytes(&Err(AppendError::Conflict { log_id: id, hint: None }))),
+        ("append higher vote", append_result_bytes(&Err(AppendError::HigherVote(Vote::new(8, 2))))),
         ("vote", vote_request_bytes(&vote)),
         ("vote answer", vote_response_bytes(&VoteResponse::new(Vote::new(7, 3), Some(id), true))),
         ("transfer", transfer_request_bytes(&transfer)),

@@ -112,21 +112,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         pieces.try_flatten()
     }
 
-    /// For followers. An error would end this member, so purged entries are none; that ends only the follower's stream
-    /// (peers/completion.rs).
+    /// For followers. openraft purges no entries that a stream may still read.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
-        let is_purged = |error: &io::Error| {
-            matches!(
-                error.get_ref().and_then(|error| error.downcast_ref()),
-                Some(wal::ReadError::Purged { .. })
-            )
-        };
         let is_large = planted::is(Bug::WholeFrameTimesOut);
         let size_bytes_max = if is_large { READ_SIZE_BYTES_MAX } else { MESSAGE_SIZE_BYTES_MAX };
-        match self.read_range(start, end, size_bytes_max).await {
-            Err(error) if is_purged(&error) => Ok(Vec::new()),
-            read => read,
-        }
+        self.read_range(start, end, size_bytes_max).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -27,7 +27,6 @@ impl MembershipChanges {
                 changed = changes.changed(), if alone => if changed.is_err() { return },
                 () = tokio::time::sleep(INTERVAL), if !alone => {}
             }
-            self.follow_peer_urls();
             let is_joint =
                 changes.borrow_watched().membership_config.membership().get_joint_config().len() > 1;
             let joint_since = *self.joint_since.lock();

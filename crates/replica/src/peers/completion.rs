@@ -2,9 +2,8 @@
 //!
 //! Invariants:
 //! - A stream ends well only after the follower has acknowledged its last request. openraft takes a stream that just
-//!   ends for one to repeat, and would read entries that it has purged meanwhile.
+//!   ends for one to repeat, and keeps the log for it.
 //! - The leader does not close its half of the connection first, because some proxies then drop the answers.
-//! - A stream fails if the log no longer has what the follower needs, so that openraft sends a snapshot.
 
 use std::pin::Pin;
 use std::task::{Poll, ready};
@@ -13,24 +12,16 @@ use futures_util::{Stream, StreamExt as _, stream};
 use openraft::errors::{RPCError, Unreachable};
 use tokio::sync::oneshot;
 
-use crate::raft_types::{AppendRequest, LogId, StreamAppendResult, TypeConfig, next_index};
+use crate::raft_types::{AppendRequest, AppendResult, LogId, TypeConfig};
 
-type Answer = Result<StreamAppendResult, RPCError<TypeConfig>>;
+type Answer = Result<AppendResult, RPCError<TypeConfig>>;
 
-/// Why no more requests follow.
-enum End {
-    /// With the last entry that the follower must acknowledge.
-    Sent(Option<LogId>),
-    Purged,
-}
+/// Connects the requests of a stream with its answers: it gets the last entry that the follower must acknowledge.
+pub(super) struct Completion(oneshot::Receiver<Option<LogId>>);
 
-/// Connects the requests of a stream with its answers.
-pub(super) struct Completion(oneshot::Receiver<End>);
-
-/// The same requests in a stream that never ends. `purged_next` is the index of the first entry in the log.
+/// The same requests in a stream that never ends.
 pub(super) fn requests(
     mut input: impl Stream<Item = AppendRequest> + Unpin,
-    purged_next: impl Fn() -> u64,
 ) -> (impl Stream<Item = AppendRequest> + Unpin, Completion) {
     let (ended, end) = oneshot::channel();
     let (mut ended, mut last) = (Some(ended), None);
@@ -38,20 +29,12 @@ pub(super) fn requests(
         if ended.is_none() {
             return Poll::Pending;
         }
-        let end = match ready!(input.poll_next_unpin(context)) {
-            None => End::Sent(last),
-            Some(request)
-                if request.entries.is_empty() && next_index(request.prev_log_id.as_ref()) < purged_next() =>
-            {
-                End::Purged
-            }
-            Some(request) => {
-                last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-                return Poll::Ready(Some(request));
-            }
-        };
+        if let Some(request) = ready!(input.poll_next_unpin(context)) {
+            last = request.last_log_id();
+            return Poll::Ready(Some(request));
+        }
         // Fails only if the answers were dropped.
-        let _ = ended.take().map(|ended| ended.send(end));
+        let _ = ended.take().map(|ended| ended.send(last));
         Poll::Pending
     });
     (requests, Completion(end))
@@ -81,8 +64,7 @@ impl Completion {
                 (pending, end) = (None, ended.ok());
             }
             match &end {
-                Some(End::Sent(last)) if acknowledged >= Some(*last) => Poll::Ready(None),
-                Some(End::Purged) => failed("the entries that the follower needs were purged"),
+                Some(last) if acknowledged >= Some(*last) => Poll::Ready(None),
                 _ if is_closed => failed("the follower ended the stream without an answer"),
                 _ => Poll::Pending,
             }
@@ -98,7 +80,7 @@ mod tests {
     use crate::raft_types::{Vote, log_id};
 
     /// Sends one request after entry 5. Returns what the answers become; `...` if they go on.
-    fn outcome(purged_next: u64, acknowledged: &[u64], is_closed: bool) -> String {
+    fn outcome(acknowledged: &[u64], is_closed: bool) -> String {
         let prev_log_id = Some(log_id(1, 5));
         let request = AppendRequest {
             vote: Vote::new_committed(1, 1),
@@ -106,7 +88,7 @@ mod tests {
             leader_commit: None,
             entries: Vec::new(),
         };
-        let (requests, completion) = requests(stream::iter([request]), move || purged_next);
+        let (requests, completion) = requests(stream::iter([request]));
         assert!(requests.count().now_or_never().is_none(), "the requests must not end");
         let open = stream::poll_fn(move |_| if is_closed { Poll::Ready(None) } else { Poll::Pending });
         let answers = stream::iter(acknowledged).map(|index| Ok(Ok(Some(log_id(1, *index))))).chain(open);
@@ -123,11 +105,10 @@ mod tests {
 
     #[test]
     fn a_stream_ends_well_only_with_the_acknowledgement_of_its_last_request() {
-        assert_eq!(outcome(0, &[5], false), "ok end");
-        assert_eq!(outcome(6, &[5], true), "ok end");
-        assert_eq!(outcome(0, &[4], false), "ok ...");
-        assert_eq!(outcome(0, &[4], true), "ok error");
-        assert_eq!(outcome(0, &[], true), "error");
-        assert_eq!(outcome(7, &[], false), "error");
+        assert_eq!(outcome(&[5], false), "ok end");
+        assert_eq!(outcome(&[5], true), "ok end");
+        assert_eq!(outcome(&[4], false), "ok ...");
+        assert_eq!(outcome(&[4], true), "ok error");
+        assert_eq!(outcome(&[], true), "error");
     }
 }

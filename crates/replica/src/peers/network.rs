@@ -11,24 +11,28 @@ use std::sync::atomic::Ordering;
 
 use futures_util::{FutureExt as _, Stream, StreamExt};
 use openraft::OptionalSend;
-use openraft::errors::{NetworkError, RPCError, Unreachable};
+use openraft::errors::{RPCError, Unreachable};
 use openraft::network::{
     Backoff, NetAppend, NetBackoff, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RaftNetworkFactory, stream_append_sequential,
 };
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse};
+use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+use wire::peerpb::Frame;
 
 use super::appends::{Follower, appends};
 use super::direct::{self, Content};
-use super::probes::LogProbe;
+use super::probes::{self, UnusedTicket};
 use super::{Client, Link, LinkError, Peers, completion, frame};
 use crate::codec;
 use crate::environment::Environment;
 use crate::log_store::LogStore;
 use crate::metrics::Counters;
-use crate::planted::{self, Bug};
 use crate::raft_types::*;
+
+/// Limit of a single call, in answer timeouts; openraft sets none. A voter may need several syncs before it answers.
+const CALL_TIMEOUTS: u32 = 8;
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 type BoxFuture<'s, T> = Pin<Box<dyn Future<Output = T> + Send + 's>>;
@@ -55,7 +59,7 @@ pub(crate) struct Connection {
     pub(super) target: u64,
     link: Result<Arc<Link>, LinkError>,
     purpose: Purpose,
-    search: LogProbe,
+    unused: Option<UnusedTicket>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -63,34 +67,29 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &Node) -> Connection {
         let link = self.peers.link(target, node);
-        Connection {
-            network: self.clone(),
-            target,
-            link,
-            purpose: Purpose::Data,
-            search: LogProbe::default(),
-        }
+        Connection { network: self.clone(), target, link, purpose: Purpose::Data, unused: None }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> Connection {
         let link = self.peers.link(target, node);
-        Connection {
-            network: self.clone(),
-            target,
-            link,
-            purpose: Purpose::Heartbeat,
-            search: LogProbe::default(),
-        }
+        Connection { network: self.clone(), target, link, purpose: Purpose::Heartbeat, unused: None }
     }
 }
 
 impl Connection {
-    /// openraft keeps a connection when the member's URLs change, so the newest link comes first.
     pub(super) fn link(&self) -> Rpc<Arc<Link>> {
-        let link =
-            self.network.peers.current_link(self.target).filter(|_| !planted::is(Bug::PeerUrlsIgnored));
-        let link = link.map_or_else(|| self.link.clone(), Ok);
-        link.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+        self.link.clone().map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+    }
+
+    async fn answer(
+        &self,
+        call: impl Future<Output = Result<tonic::Response<Frame>, tonic::Status>>,
+    ) -> Rpc<bytes::Bytes> {
+        match timeout(CALL_TIMEOUTS * self.network.peers.answer_timeout, call).await {
+            Ok(Ok(response)) => Ok(response.into_inner().payload),
+            Ok(Err(status)) => Err(self.failed(&status)),
+            Err(_) => Err(self.failed(&tonic::Status::deadline_exceeded("no answer in time"))),
+        }
     }
 
     fn control(&self) -> Rpc<(Client, Arc<Link>)> {
@@ -112,31 +111,29 @@ impl Connection {
     }
 }
 
+fn only<'s>(answer: AppendResult) -> BoxStream<'s, Rpc<AppendResult>> {
+    Box::pin(futures_util::stream::iter([Ok(answer)]))
+}
+
 fn malformed(error: &codec::CodecError) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
 impl NetAppend<TypeConfig> for Connection {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendRequest,
-        _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Rpc<AppendResult> {
         let (mut client, link) = self.control()?;
         let request = link.request(frame(codec::append_request_bytes(&rpc, None)));
-        let response = client.append_once(request).await.map_err(|status| self.failed(&status))?;
-        let result =
-            codec::append_result(response.into_inner().payload).map_err(|error| malformed(&error))?;
-        Ok(result.into())
+        let answer = self.answer(client.append_once(request)).await?;
+        codec::append_result(answer).map_err(|error| malformed(&error))
     }
 }
 
 impl NetStreamAppend<TypeConfig> for Connection {
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult>>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
@@ -144,40 +141,45 @@ impl NetStreamAppend<TypeConfig> for Connection {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            // openraft pauses after a failure, but only when it asks for the first request. If the port refuses
-            // connections, the call would fail before that and be repeated without a pause.
+            let sent_next = self.network.peers.sent_next.clone();
+            let mut input = input.inspect(move |request| {
+                let last = request.entries.last().map(|entry| &entry.log_id);
+                sent_next.fetch_max(next_index(last), Ordering::AcqRel);
+            });
             let Some(first) = input.next().await else {
                 // The leader has changed. A finished stream must not be polled again.
                 return Ok(Box::pin(futures_util::stream::empty()) as BoxStream<'s, _>);
             };
             let mut input = input.peekable();
             let is_single = matches!(Pin::new(&mut input).peek().now_or_never(), Some(None));
-            if is_single && first.entries.is_empty() && self.search.has_begun() {
-                // Between two probes openraft sends each new commit index on a stream of its own. Heartbeats have it.
-                return Err(RPCError::Network(NetworkError::from_string(
-                    "the follower's log is being probed",
-                )));
+            if is_single && first.entries.iter().all(|entry| matches!(entry.payload, EntryPayload::Blank)) {
+                // A leader's first entry, or a commit index between two probes. A call takes one round trip, a new
+                // stream four.
+                return Ok(only(self.append_entries(first, option).await?));
             }
+
+            // openraft ends a member's stream with the entry that changes its URLs. The member needs that entry, and
+            // listens at the former URLs until it is restarted, so the next stream tries those.
             let link = self.link()?;
-            let (ticket, is_new) = match self.search.unused_ticket(self.network.peers.answer_timeout) {
-                Some(ticket) => (Some(ticket), false),
-                None => (link.ticket(Content::Entries).await.map_err(|status| self.failed(&status))?, true),
+            let former = link.former.lock().take();
+            let link = former.map_or(link, |(former, _)| former);
+
+            let unused = self.unused.take();
+            let may_hint = is_single && unused.is_none();
+            let ticket = match unused.filter(|unused| unused.issued.elapsed() < link.connector.dead_after()) {
+                Some(unused) => Some(unused.ticket),
+                None => link.ticket(Content::Entries).await.map_err(|status| self.failed(&status))?,
             };
-            let is_own = |id: &LogId| self.network.log.contains(id);
-            if let Some(answer) = ticket.and_then(|ticket| self.search.answer(&first, ticket, is_new, is_own))
+            if may_hint
+                && let Some(ticket) = ticket
+                && let Some(conflict) = probes::conflict(&first, ticket)
             {
-                return Ok(Box::pin(futures_util::stream::iter([Ok(answer)])) as BoxStream<'s, _>);
+                self.unused = Some(UnusedTicket { ticket, issued: Instant::now() });
+                return Ok(only(Err(conflict)));
             }
-            self.search = LogProbe::default();
+
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let (log, sent_next) = (self.network.log.clone(), self.network.peers.sent_next.clone());
-            let input = input.inspect(move |request| {
-                sent_next.fetch_max(
-                    next_index(request.entries.last().map(|entry| &entry.log_id)),
-                    Ordering::AcqRel,
-                );
-            });
-            let (input, completion) = completion::requests(input, move || next_index(log.purged().as_ref()));
+            let (input, completion) = completion::requests(input);
             let direct = link.open(ticket).await;
             let follower = Follower {
                 id: self.target,
@@ -215,15 +217,15 @@ impl NetVote<TypeConfig> for Connection {
     async fn vote(&mut self, rpc: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
         let (mut client, link) = self.control()?;
         let request = link.request(frame(codec::vote_request_bytes(&rpc)));
-        let response = client.vote(request).await.map_err(|status| self.failed(&status))?;
-        self.voted(&rpc, response.into_inner().payload)
+        let answer = self.answer(client.vote(request)).await?;
+        self.voted(&rpc, answer)
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
         let (mut client, link) = self.control()?;
         let request = link.request(frame(codec::vote_request_bytes(&rpc)));
-        let response = client.pre_vote(request).await.map_err(|status| self.failed(&status))?;
-        self.voted(&rpc, response.into_inner().payload)
+        let answer = self.answer(client.pre_vote(request)).await?;
+        self.voted(&rpc, answer)
     }
 }
 
@@ -235,8 +237,8 @@ impl NetTransferLeader<TypeConfig> for Connection {
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
         let (mut client, link) = self.control()?;
         let request = link.request(frame(codec::transfer_request_bytes(&rpc)));
-        let response = client.transfer_leader(request).await.map_err(|status| self.failed(&status))?;
-        codec::transfer_response(response.into_inner().payload).map_err(|error| malformed(&error))
+        let answer = self.answer(client.transfer_leader(request)).await?;
+        codec::transfer_response(answer).map_err(|error| malformed(&error))
     }
 }
 

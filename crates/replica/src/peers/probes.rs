@@ -1,102 +1,69 @@
-//! Answers openraft's probes of a follower's log without sending their entries.
+//! Tells openraft where a follower's log ends, without sending entries.
 //!
-//! A new leader finds the last entry that it has in common with a follower by a binary search. Each step is an append
-//! request with a full message of entries, on a stream of its own. On a slow link that takes many seconds, during which
-//! nothing is committed. So the follower says where its log ends when it issues a ticket.
+//! If a new leader's first request fails, it finds the last entry that it has in common with the follower by a binary
+//! search. Each step sends entries on a stream of its own, which takes seconds on a slow link. So the follower says
+//! where its log ends when it issues a ticket, and openraft gets that as a conflict hint.
 //!
-//! Invariant: an acknowledgement given here commits nothing, because it is of entries of earlier terms or of committed
-//! ones. If it is outdated, the next request that is sent meets a conflict, and the search begins again.
+//! Invariant: no entry is acknowledged here. An outdated hint only costs further probes.
 
-use std::time::Duration;
-
-use openraft::raft::StreamAppendError;
+use openraft::raft::{AppendError, ConflictHint};
 use tokio::time::Instant;
 
 use crate::codec::Ticket;
-use crate::raft_types::{AppendRequest, LogId, StreamAppendResult, log_id, next_index};
+use crate::raft_types::{AppendRequest, TypeConfig, log_id, next_index};
 
-/// The probes since the last request that was sent to the follower.
-#[derive(Default)]
-pub(super) struct LogProbe {
-    /// With the time at which it was issued.
-    ticket: Option<(Ticket, Instant)>,
-    is_end_reported: bool,
+/// A ticket that has answered a probe, and opens the stream for the next one.
+pub(super) struct UnusedTicket {
+    pub ticket: Ticket,
+    pub issued: Instant,
 }
 
-impl LogProbe {
-    pub(super) fn has_begun(&self) -> bool {
-        self.ticket.is_some()
+/// The answer to a probe that does not begin where the follower's log ends. `None` if the probe must be sent.
+pub(super) fn conflict(probe: &AppendRequest, ticket: Ticket) -> Option<AppendError<TypeConfig>> {
+    let term = probe.vote.leader_id.term;
+    // An earlier leader may still change the log of a member that is not in this term yet.
+    let end = ticket.log_end.filter(|end| end.vote.leader_id.term == term)?;
+    let end_next = end.last_index.checked_add(1)?;
+    if next_index(probe.prev_log_id.as_ref()) == end_next {
+        return None;
     }
 
-    pub(super) fn unused_ticket(&self, age_max: Duration) -> Option<Ticket> {
-        self.ticket.filter(|(_, issued)| issued.elapsed() < age_max).map(|(ticket, _)| ticket)
-    }
-
-    /// `None` if the request must be sent. `is_own` tells whether the leader's log has an entry.
-    pub(super) fn answer(
-        &mut self,
-        request: &AppendRequest,
-        ticket: Ticket,
-        is_new: bool,
-        is_own: impl Fn(&LogId) -> bool,
-    ) -> Option<StreamAppendResult> {
-        if is_new {
-            self.ticket = Some((ticket, Instant::now()));
-        }
-        let (term, last) = (request.vote.leader_id.term, request.entries.last()?.log_id);
-        // An earlier leader may still change the log of a member that is not in this term yet.
-        let end = ticket.log_end.filter(|end| end.vote.leader_id.term == term)?;
-        let (first_index, end_next) =
-            (next_index(request.prev_log_id.as_ref()), end.last_index.checked_add(1)?);
-        if is_new && first_index != end_next && !std::mem::replace(&mut self.is_end_reported, true) {
-            // openraft takes from it only that the follower lacks this index.
-            return Some(Err(StreamAppendError::Conflict(log_id(term, end_next))));
-        }
-        let common = [end.last, end.committed].into_iter().flatten().find(is_own)?;
-        let reached = if last.index < common.index { last } else { common };
-        let commits_nothing = reached.leader_id.term < term || Some(reached) <= request.leader_commit;
-        (commits_nothing && reached.index >= first_index).then_some(Ok(Some(reached)))
-    }
+    // Right after a snapshot, the log may end before the state.
+    let last = end.last.filter(|last| last.index == end.last_index);
+    let hint = last.map(|last| {
+        let committed = end.committed.filter(|committed| committed.index < last.index);
+        ConflictHint::new(committed.into_iter().chain([last]).collect())
+    });
+    // openraft takes from the id only that the follower lacks this index.
+    Some(AppendError::Conflict { log_id: log_id(term, end_next), hint })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::codec::LogEnd;
-    use crate::raft_types::{EntryPayload, RaftEntry, Vote};
-
-    /// The leader of term 3 has the entries up to 100 from term 1 and later ones of its own; 110 is committed.
-    fn id(index: u64) -> LogId {
-        log_id(if index <= 100 { 1 } else { 3 }, index)
-    }
-
-    /// The answers to the same request of five entries with a new ticket, and then with that one again.
-    fn answers(last: LogId, committed: Option<LogId>, first: u64) -> [Option<StreamAppendResult>; 2] {
-        let vote = Vote::new_committed(3, 1);
-        let entry = |index| RaftEntry { log_id: id(index), payload: EntryPayload::Blank };
-        let (prev_log_id, entries) = (Some(id(first - 1)), (first..first + 5).map(entry).collect());
-        let request = AppendRequest { vote, prev_log_id, leader_commit: Some(id(110)), entries };
-        let log_end = Some(LogEnd { vote, last: Some(last), committed, last_index: last.index });
-        let (mut search, ticket) = (LogProbe::default(), Ticket { number: 7, log_end });
-        [true, false].map(|is_new| search.answer(&request, ticket, is_new, |entry| *entry == id(entry.index)))
-    }
+    use crate::raft_types::Vote;
 
     #[test]
-    fn the_end_of_the_log_is_told_once_and_then_what_both_logs_have() {
-        let rows = [
-            ("has all", id(80), None, 61, Some(65)),
-            ("has a part", id(62), None, 61, Some(62)),
-            ("ends earlier", id(50), None, 61, None),
-            ("has another leader's entries", log_id(2, 80), None, 61, None),
-            ("has committed a part before those", log_id(2, 80), Some(id(63)), 61, Some(63)),
-            ("has committed entries of this term", id(120), None, 106, Some(110)),
-            ("may not have all on its disk", id(120), None, 107, None),
-        ];
-        for (follower, last, committed, first, reached) in rows {
-            let conflict = Err(StreamAppendError::Conflict(log_id(3, last.index + 1)));
-            let expected = [Some(conflict), reached.map(|index| Ok(Some(id(index))))];
-            assert_eq!(answers(last, committed, first), expected, "{follower}");
-        }
-        assert_eq!(answers(id(60), None, 61), [None, None], "lacks just these");
+    fn a_probe_that_misses_the_end_of_the_log_gets_a_hint() {
+        let vote = Vote::new_committed(3, 1);
+        let committed = log_id(1, 63);
+        let last = log_id(2, 80);
+        let end = LogEnd { vote, last: Some(last), committed: Some(committed), last_index: 80 };
+        let answer = |after, end| {
+            let prev_log_id = Some(log_id(2, after));
+            let probe = AppendRequest { vote, prev_log_id, leader_commit: None, entries: Vec::new() };
+            conflict(&probe, Ticket { number: 7, log_end: Some(end) })
+        };
+
+        let hint = Some(ConflictHint::new(vec![committed, last]));
+        let hinted = Some(AppendError::Conflict { log_id: log_id(3, 81), hint });
+        assert_eq!(answer(70, end), hinted);
+        assert_eq!(answer(90, end), hinted);
+        assert_eq!(answer(80, end), None, "begins at the end");
+        assert_eq!(answer(70, LogEnd { vote: Vote::new(2, 2), ..end }), None, "in an earlier term");
+
+        let behind_state = Some(AppendError::Conflict { log_id: log_id(3, 100), hint: None });
+        assert_eq!(answer(70, LogEnd { last_index: 99, ..end }), behind_state);
     }
 }

@@ -45,7 +45,7 @@ impl NetSnapshot<TypeConfig> for Connection {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeaderId<u64>, u64, Node, SnapshotBody>,
+        snapshot: Snapshot<CommittedLeaderId<u64>, Membership, SnapshotBody>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

@@ -24,7 +24,6 @@ use crate::lessor::Lessor;
 use crate::membership::MembershipChanges;
 use crate::peer_server::{self, SnapshotReceiver};
 use crate::peers::{self, Peers};
-use crate::planted::{self, Bug};
 use crate::proposer::Proposer;
 use crate::quarantine::Quarantine;
 use crate::raft::Raft;
@@ -39,12 +38,11 @@ fn raft_config(config: &Config) -> Result<Arc<openraft::Config>, StartError> {
     let election = config.election_timeout_ms;
     let raft = openraft::Config {
         cluster_name: format!("{:x}", config.identity.cluster_id),
-        // timers.rs says when to act. These are the timeouts of a heartbeat and of a vote, and the leader's lease.
+        // timers.rs says when to act. openraft reports calls that take longer than these times, and takes the last one
+        // for the leader's lease.
         enable_tick: false,
-        heartbeat_interval: match planted::is(Bug::HeartbeatTimesOutEarly) {
-            true => config.heartbeat_interval_ms,
-            false => election - 2,
-        },
+        enable_elect: false,
+        heartbeat_interval: election - 2,
         election_timeout_min: election - 1,
         election_timeout_max: election,
         max_payload_entries: 1_024,
@@ -54,7 +52,7 @@ fn raft_config(config: &Config) -> Result<Arc<openraft::Config>, StartError> {
         enable_leader_restore: Some(false),
         // A member that lost its disk starts again from an empty log. It does not vote until it has caught up.
         allow_log_reversion: Some(true),
-        backoff: "20ms 40ms 80ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...500ms".to_owned()),
         ..openraft::Config::default()
     };
     Ok(Arc::new(raft.validate().map_err(|error| StartError::Config(error.to_string()))?))

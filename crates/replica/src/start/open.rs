@@ -213,6 +213,10 @@ pub(crate) fn first_entry(members: &[Member]) -> Result<RaftEntry, StartError> {
 }
 
 pub(crate) fn first_membership(members: &[Member]) -> Result<Membership, StartError> {
+    if members.iter().all(|member| member.is_learner) {
+        return Err(StartError::Config("initial members: none of them votes".to_owned()));
+    }
+
     let voters = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
     let node = |member: &Member| Node {
         name: member.name.clone(),

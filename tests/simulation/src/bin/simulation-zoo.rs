@@ -46,7 +46,7 @@ impl Planted {
 
 /// Each bug with a seed that finds it quickly. If plans change, that seed may no longer find it; then similar seeds are
 /// tried.
-const BUGS: [(Planted, u64); 39] = [
+const BUGS: [(Planted, u64); 37] = [
     (Planted::Wal(Wal::MarksIgnored), 11),
     (Planted::Wal(Wal::SyncRetried), 66),
     (Planted::Mvcc(Mvcc::RefusedByReadInPart), 101),
@@ -68,7 +68,6 @@ const BUGS: [(Planted, u64); 39] = [
     (Planted::Replica(Replica::NotComparedIsEqual), 115),
     (Planted::Replica(Replica::CommitsWhatArrives), 4),
     (Planted::Replica(Replica::ReadForgetsTold), 9),
-    (Planted::Replica(Replica::HeartbeatTimesOutEarly), 2061),
     (Planted::Replica(Replica::FixedReadTimeout), 2004),
     (Planted::Replica(Replica::WholeFrameTimesOut), 2007),
     (Planted::Replica(Replica::SnapshotStartsOver), 2010),
@@ -76,7 +75,6 @@ const BUGS: [(Planted, u64); 39] = [
     (Planted::Replica(Replica::StalledLeaderStays), 2016),
     (Planted::Replica(Replica::JointNotFinished), 2292),
     (Planted::Replica(Replica::DecidesAloneEarly), 2022),
-    (Planted::Replica(Replica::PeerUrlsIgnored), 2025),
     (Planted::Replica(Replica::NoTimeAfterOutage), 2028),
     (Planted::Store(Store::ServesBeforeJoining), 2019),
     (Planted::Store(Store::ProgressOvertakes), 1),
