@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A stream ends well only after the follower has acknowledged its last request. openraft takes a stream that just
 //!   ends for one to repeat, and keeps the log for it.
+//! - Nothing follows an error or a refusal. openraft reads a stream that it has closed to its end, without a pause.
 //! - The leader does not close its half of the connection first, because some proxies then drop the answers.
 
 use std::pin::Pin;
@@ -46,14 +47,22 @@ impl Completion {
         self,
         mut answers: impl Stream<Item = Answer> + Unpin,
     ) -> impl Stream<Item = Answer> {
-        let failed = |why: &str| Poll::Ready(Some(Err(RPCError::Unreachable(Unreachable::from_string(why)))));
-        let (mut pending, mut end, mut acknowledged) = (Some(self.0), None, None);
+        let mut pending = Some(self.0);
+        let mut end = None;
+        let mut acknowledged = None;
+        let mut has_failed = false;
+
         stream::poll_fn(move |context| {
+            if has_failed {
+                return Poll::Ready(None);
+            }
+
             // First, because polling the answers may send the requests.
             let is_closed = match answers.poll_next_unpin(context) {
                 Poll::Ready(Some(answer)) => {
-                    if let Ok(Ok(matching)) = &answer {
-                        acknowledged = Some(*matching);
+                    match &answer {
+                        Ok(Ok(matching)) => acknowledged = Some(*matching),
+                        Ok(Err(_)) | Err(_) => has_failed = true,
                     }
                     return Poll::Ready(Some(answer));
                 }
@@ -65,7 +74,11 @@ impl Completion {
             }
             match &end {
                 Some(last) if acknowledged >= Some(*last) => Poll::Ready(None),
-                _ if is_closed => failed("the follower ended the stream without an answer"),
+                _ if is_closed => {
+                    has_failed = true;
+                    let error = Unreachable::from_string("the follower ended the stream without an answer");
+                    Poll::Ready(Some(Err(RPCError::Unreachable(error))))
+                }
                 _ => Poll::Pending,
             }
         })
@@ -96,7 +109,10 @@ mod tests {
         loop {
             match answers.next().now_or_never() {
                 Some(Some(Ok(_))) => seen += "ok ",
-                Some(Some(Err(_))) => return seen + "error",
+                Some(Some(Err(_))) => {
+                    assert!(matches!(answers.next().now_or_never(), Some(None)), "an error ends the stream");
+                    return seen + "error";
+                }
                 Some(None) => return seen + "end",
                 None => return seen + "...",
             }
