@@ -263,6 +263,8 @@ impl MembershipChanges {
         mut members: ChangeMembers<u64, Node>,
         retain: bool,
     ) -> Result<u64, MembershipError> {
+        assert!(self.changing.try_lock().is_err(), "member changes are made one at a time, under the lock");
+
         let deadline = Instant::now() + self.cluster.config.request_timeout;
         loop {
             let timed_out = MembershipError::Timeout { waited: self.cluster.config.request_timeout };

@@ -103,6 +103,10 @@ impl Quarantine {
             tracing::error!(%error, "failed to clear the quarantine");
             return;
         }
+        assert!(
+            self.voting.min_term.is_known(),
+            "a member votes only when it knows which terms it may follow"
+        );
         self.voting.quarantined.store(false, Ordering::Relaxed);
         if is_new {
             tracing::info!("voting: a majority of the members confirmed that the cluster is new");

@@ -62,7 +62,11 @@ impl Waiters {
 
     pub(crate) fn register(&self, id: u64) -> oneshot::Receiver<Outcome> {
         let (reply, receiver) = oneshot::channel();
-        self.table.lock().insert(id, Waiter { reply, is_sent: false });
+        let before = self.table.lock().insert(id, Waiter { reply, is_sent: false });
+        assert!(
+            before.is_none() || planted::is(Bug::ProposeTwice),
+            "proposal {id} is repeated without a refusal"
+        );
         receiver
     }
 

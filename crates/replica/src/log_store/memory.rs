@@ -84,6 +84,10 @@ impl LogMemory {
 
     pub(super) fn flushed(&mut self, next: u64, epoch: u64) {
         if epoch == self.epoch {
+            assert!(
+                next <= next_index(self.last.as_ref()),
+                "entries before {next} are synced, but not in the log"
+            );
             self.flushed_next = self.flushed_next.max(next);
         }
     }
@@ -96,6 +100,7 @@ impl LogMemory {
                 Some(_) | None => break,
             }
         }
+        assert!(!self.tail.is_empty() || self.tail_size_bytes == 0, "an empty tail has a size");
     }
 
     fn pop_front(&mut self) {

@@ -101,6 +101,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Appends<S> {
         let stored =
             if self.advertises() { self.sent.durable_to_advertise(*self.stored_next.borrow()) } else { None };
         if let Some(stored) = stored {
+            assert!(Some(stored) <= request.last_log_id(), "{stored} is advertised before it is sent");
             self.advertised.add(stored);
             self.sent.knows_committed(stored.index);
         }
