@@ -83,8 +83,8 @@ impl Environment {
         matches!(self.threads, Threads::System)
     }
 
-    /// In a simulation, takes as long as a read from its disk.
-    pub(crate) async fn simulate_read(&self) {
+    /// In a simulation, takes as long as an access to its disk.
+    pub(crate) async fn simulate_access(&self) {
         if let Threads::Tasks(latency) = &self.threads
             && !latency().is_zero()
         {

@@ -4,6 +4,7 @@
 //! - An entry leaves memory only when it is applied and on this member's disk. So apply reads from the file only
 //!   entries that were there when the member started.
 //! - openraft's `io_completed` is called only from the log's owner thread, after the fsync.
+//! - The term of the vote never falls, and term and candidate are on disk before openraft goes on.
 //! - The log on disk is cut only behind the durable applied index. `purge` waits for it, because openraft purges right
 //!   after it has *requested* the installation of a snapshot, not after the installation.
 //!
@@ -14,6 +15,7 @@ mod memory;
 mod reader;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,6 +25,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 use wal::Wal;
 
 use crate::codec;
@@ -51,6 +54,7 @@ struct Shared {
     /// Payload bytes that are not yet on disk.
     unwritten_size_bytes: AtomicU64,
     progress: WriteProgress,
+    last_vote_sync: Mutex<Option<Range<Instant>>>,
     /// `LogMemory::flushed_next`. Changed only while `memory` is locked.
     stored_next: watch::Sender<u64>,
     /// Truncations that are not on disk yet.
@@ -93,6 +97,7 @@ impl LogStore {
             durable_next,
             unwritten_size_bytes: AtomicU64::new(0),
             progress: WriteProgress::default(),
+            last_vote_sync: Mutex::default(),
             truncating: watch::Sender::new(0),
             fatal,
             environment,
@@ -114,7 +119,8 @@ impl LogStore {
 
     /// The state machine calls this when everything below `next` is applied.
     pub(crate) fn applied(&self, next: u64) {
-        self.shared.applied_next.store(next, Ordering::Release);
+        let before = self.shared.applied_next.swap(next, Ordering::AcqRel);
+        assert!(before <= next, "the applied index goes back from {before} to {next}");
     }
 
     pub(crate) fn unwritten_size_bytes(&self) -> u64 {
@@ -132,6 +138,11 @@ impl LogStore {
     /// The last vote, saved or about to be saved. Other members learn of a vote only after it is here.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared.memory.lock().vote
+    }
+
+    /// From when to when Raft last waited for a vote to reach the disk.
+    pub(crate) fn last_vote_sync(&self) -> Option<Range<Instant>> {
+        self.shared.last_vote_sync.lock().clone().filter(|_| !planted::is(Bug::VoteSyncIgnored))
     }
 
     pub(crate) fn committed(&self) -> Option<LogId> {
@@ -309,7 +320,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.shared.memory.lock().vote = Some(*vote);
+        let began = Instant::now();
+        let before = self.shared.memory.lock().vote.replace(*vote);
+        assert!(
+            before.is_none_or(|before| before.leader_id.term <= vote.leader_id.term),
+            "vote {vote} is of an earlier term than {before:?}"
+        );
+
         let (sender, receiver) = oneshot::channel();
         let (fatal, write) = (self.shared.fatal.clone(), self.shared.progress.begin());
         let done = move |result: io::Result<()>| {
@@ -320,10 +337,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let _ = sender.send(result);
         };
         self.shared.wal.save_vote(codec::vote_bytes(vote), Box::new(done));
-        if planted::is(Bug::VoteNotSaved) {
+
+        // That the candidate has won is no promise to anybody, and waiting for it would hold up the first heartbeats.
+        // openraft takes the return to mean that all earlier writes are on disk: there were none since the vote.
+        let only_marks_winner =
+            before.is_some_and(|before| before.leader_id == vote.leader_id && !before.committed);
+        if (only_marks_winner && !planted::is(Bug::VoteSyncIgnored)) || planted::is(Bug::VoteNotSaved) {
             return Ok(());
         }
-        receiver.await.map_err(|_| io::Error::other("the log stopped"))?
+
+        receiver.await.map_err(|_| io::Error::other("the log stopped"))??;
+        // A simulated disk takes its time once for each batch, but the vote's second copy has a sync of its own.
+        self.shared.environment.simulate_access().await;
+        *self.shared.last_vote_sync.lock() = Some(began..Instant::now());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

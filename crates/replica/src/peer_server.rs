@@ -7,6 +7,7 @@
 //! (codec.rs).
 
 mod checks;
+mod offers;
 mod requests;
 mod snapshot;
 mod streams;
@@ -33,11 +34,12 @@ use crate::leadership::LeaderContact;
 use crate::lessor::{LeaseError, Lessor};
 use crate::membership::{MembershipChanges, members};
 use crate::metrics::Counters;
-use crate::peers::direct::{Content, Tickets};
+use crate::peers::direct::Content;
 use crate::peers::{FROM_KEY, connect, frame, payloads};
 use crate::read_index::{self, ReadIndex};
 use crate::storage::Storage;
 use crate::voting::Voting;
+pub(crate) use offers::reverse_listener;
 pub(crate) use snapshot::SnapshotReceiver;
 
 /// A heartbeat is answered after this time even if openraft is busy.
@@ -93,7 +95,6 @@ pub(crate) struct Service {
     /// Members that count as removed, although the removal may not be applied yet.
     pub removed_by_force: Arc<BTreeSet<u64>>,
     pub counters: Arc<Counters>,
-    pub tickets: Arc<Tickets>,
     pub tasks: Tasks,
     pub shutdown: CancellationToken,
 }
@@ -140,6 +141,15 @@ impl Service {
                 Ok(index) => Answer::Changed { index },
                 Err(error) => Answer::Refused(error),
             },
+        })
+    }
+
+    /// Whether this member has just won an election or voted in one. No lease protects the winner before its first
+    /// heartbeat is answered, and pre-votes that have waited behind a slow sync arrive right then.
+    fn is_election_ending(&self) -> bool {
+        let round_trip_max = self.cluster.election_timeout() / 2;
+        self.storage.log.last_vote_sync().is_some_and(|sync| {
+            self.cluster.leads() || sync.end.elapsed() < (sync.end - sync.start).min(round_trip_max)
         })
     }
 
@@ -199,7 +209,7 @@ impl Peer for Service {
         let result = tokio::select! {
             response = &mut append => response.map_err(stopped)?,
             () = tokio::time::sleep(HEARTBEAT_DELAY_MAX), if is_heartbeat => {
-                // openraft answers nothing while it installs a snapshot or waits to purge. A heartbeat only asks whether
+                // openraft is silent while it installs a snapshot or waits to purge. A heartbeat only asks whether
                 // this member still follows the leader, and that is already known: its vote is accepted.
                 if self.cluster.raft.metrics().borrow_watched().vote == vote {
                     self.counters.heartbeats_answered_early.fetch_add(1, Ordering::Relaxed);
@@ -240,7 +250,7 @@ impl Peer for Service {
         let is_current = rpc.vote > response.vote && rpc.last_log_id >= response.last_log_id;
         response.vote_granted |= is_from_leader && is_current;
 
-        response.vote_granted &= !precedes;
+        response.vote_granted &= !precedes && !self.is_election_ending();
         if response.vote_granted {
             campaigns.support_other();
         }
@@ -276,9 +286,13 @@ impl Peer for Service {
             .ok_or_else(|| Status::unimplemented("this member has no such direct stream"))?;
         let from = match content {
             Content::Entries | Content::Snapshot => self.check_append(&request)?,
-            Content::Proposals => self.check_member(&request)?,
+            Content::Proposals | Content::Reverse => self.check_member(&request)?,
         };
-        let number = self.tickets.issue(from, content);
+        if content == Content::Reverse {
+            self.needs_reverse_connection(from).await?;
+        }
+
+        let number = self.cluster.peers.tickets.issue(from, content);
         let number =
             number.ok_or_else(|| Status::resource_exhausted("too many direct streams are being opened"))?;
         let log = &self.storage.log;

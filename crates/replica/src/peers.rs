@@ -16,7 +16,9 @@ pub(crate) mod direct;
 pub(crate) mod meter;
 pub(crate) mod network;
 mod probes;
+mod quorum;
 pub(crate) mod retention;
+pub(crate) mod reverse;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -38,9 +40,11 @@ use wire::peerpb::peer_client::PeerClient;
 
 use self::campaigns::Campaigns;
 use self::connect::{Connector, Metered};
-use self::direct::Content;
+use self::direct::{Content, Tickets};
 use self::meter::{Meter, Meters};
+use self::quorum::QuorumCheck;
 use self::retention::RetainedEntries;
+use self::reverse::ReverseRequests;
 use crate::codec::{self, Answer, Description, FRAME_SIZE_BYTES_MAX, Question, Ticket, VotingStatus};
 use crate::config::{Member, PeerTls};
 use crate::environment::Network;
@@ -74,6 +78,10 @@ pub(crate) struct Peers {
     /// The index after the last entry that this member has sent to another one, which may acknowledge it to a client.
     pub sent_next: Arc<AtomicU64>,
     pub campaigns: Campaigns,
+    pub quorum: Mutex<QuorumCheck>,
+    pub tickets: Tickets,
+    /// By member; unlike a link, they outlast a change of its URLs.
+    reverse: Mutex<HashMap<u64, Arc<ReverseRequests>>>,
     pub retained: RetainedEntries,
     fatal: Fatal,
 }
@@ -110,6 +118,9 @@ impl Peers {
             advertised: Arc::default(),
             sent_next: Arc::default(),
             campaigns: Campaigns::default(),
+            quorum: Mutex::default(),
+            tickets: Tickets::default(),
+            reverse: Mutex::default(),
             retained: RetainedEntries::default(),
             fatal,
         })
@@ -132,7 +143,8 @@ impl Peers {
         let meter = Arc::new(Meter::default());
         meter.belongs_to(self.meters.of(id));
         let (urls, tls) = (&node.peer_urls, self.tls.lock().clone());
-        let connector = Connector::new(&self.network, urls, tls.as_ref(), self.answer_timeout, meter)?;
+        let connector =
+            Connector::new(&self.network, urls, tls.as_ref(), self.answer_timeout, meter, self.reverse(id))?;
         let link = Arc::new(Link {
             urls: urls.clone(),
             data: client(&connector),
@@ -147,6 +159,10 @@ impl Peers {
         Ok(link)
     }
 
+    pub(crate) fn reverse(&self, id: u64) -> Arc<ReverseRequests> {
+        self.reverse.lock().entry(id).or_default().clone()
+    }
+
     /// Sends a follower the commit index, if the leader holds it back.
     pub(crate) fn send_commit_index(&self, id: u64) {
         if let Some(link) = self.links.lock().get(&id) {
@@ -156,6 +172,7 @@ impl Peers {
 
     pub(crate) fn forget(&self, id: u64) {
         self.links.lock().remove(&id);
+        self.reverse.lock().remove(&id);
         self.meters.forget(id);
     }
 
@@ -306,7 +323,7 @@ impl UnidentifiedPeer {
         tls: Option<&PeerTls>,
         timeout: Duration,
     ) -> Result<UnidentifiedPeer, LinkError> {
-        let connector = Connector::new(network, peer_urls, tls, timeout, Arc::default())?;
+        let connector = Connector::new(network, peer_urls, tls, timeout, Arc::default(), Arc::default())?;
         Ok(UnidentifiedPeer { client: client(&connector), timeout })
     }
 

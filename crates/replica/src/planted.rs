@@ -87,6 +87,12 @@ pub enum Bug {
     StalledLeaderStays,
     /// The directory is not synced after a running member has defragmented its state file.
     CopyNameNotSynced,
+    /// A leader without a quorum goes on sending heartbeats to the followers that it reaches.
+    LeadsWithoutQuorum,
+    /// Elections make no allowance for the time in which votes are synced.
+    VoteSyncIgnored,
+    /// A member opens no connections for a peer that cannot connect to it.
+    NoReverseConnections,
 }
 
 /// Bugs that the crash suite must find within `DISK_BUG_STATES_MAX` states, each with a seed that finds it quickly.

@@ -131,7 +131,7 @@ impl StateMachine {
             DecodedPayload::Proposal(proposal) => Some(&proposal.command),
             DecodedPayload::Blank | DecodedPayload::Membership(_) => None,
         });
-        self.environment.simulate_read().await;
+        self.environment.simulate_access().await;
         self.state.read_ahead(|store| store.records_for(commands)).await;
         let mut batch = Batch { entries: &batch, begun: None };
         loop {
@@ -152,6 +152,9 @@ impl StateMachine {
         self.state.change(|core| {
             let locked = Instant::now();
             while let Some((entry, rest)) = batch.entries.split_first() {
+                let expected = next_index(core.position.applied.as_ref());
+                assert_eq!(entry.log_id.index, expected, "entries are applied in log order, each once");
+
                 let is_long = batch.begun.is_some();
                 match &entry.payload {
                     DecodedPayload::Blank => {}

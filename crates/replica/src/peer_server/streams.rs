@@ -13,6 +13,7 @@ use crate::codec;
 use crate::peers::connect::Metered;
 use crate::peers::direct::{self, Content, Ticket};
 use crate::proposer;
+use crate::raft::node_of;
 use crate::raft_types::*;
 use crate::waiters::Refusal;
 
@@ -22,9 +23,13 @@ const EXEMPT_SIZE_BYTES_MAX: usize = 512;
 impl Service {
     /// Serves a direct stream until the peer closes it or this member stops.
     pub(super) async fn serve_direct(self, mut stream: Metered) {
-        let Some(Ticket { from, content, .. }) = self.tickets.receive(&mut stream).await else {
+        let Some(Ticket { from, content, .. }) = self.cluster.peers.tickets.receive(&mut stream).await else {
             return;
         };
+        if content == Content::Reverse {
+            return self.cluster.peers.reverse(from).deliver(from, stream);
+        }
+
         stream.meter.belongs_to(self.cluster.peers.meters.of(from));
         let (reading, writing) = tokio::io::split(stream);
         let payloads = direct::receive(reading, self.cluster.config.answer_timeout());
@@ -35,11 +40,21 @@ impl Service {
             }
             Content::Proposals => self.take_forwarded(from, payloads).boxed(),
             Content::Snapshot => self.snapshots.clone().receive_direct(from, payloads).boxed(),
+            Content::Reverse => unreachable!("a reverse connection has no frames"),
         };
         tokio::select! {
             _disconnected = direct::send_all(writing, answers) => {}
             () = self.shutdown.cancelled() => {}
         }
+    }
+
+    /// Resolves when this member fails to connect to the member `from`, which may be never.
+    pub(super) async fn needs_reverse_connection(&self, from: u64) -> Result<(), Status> {
+        if node_of(&self.cluster.raft, from).is_none() {
+            return Err(Status::unavailable("the sender is not known as a member yet"));
+        }
+        let requests = self.cluster.peers.reverse(from);
+        self.shutdown.run_until_cancelled(requests.next()).await.ok_or_else(|| stopped("the member stops"))
     }
 
     /// Hands append requests to openraft. Returns the answers.

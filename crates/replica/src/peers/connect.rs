@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 
 use super::meter::Meter;
+use super::reverse::ReverseRequests;
 use super::{LinkError, direct};
 use crate::config::PeerTls;
 use crate::environment::{self, Listener, Network, Stream};
@@ -156,6 +157,9 @@ pub(crate) struct Connector {
     tls: Option<PeerTls>,
     dead_after: Duration,
     meter: Arc<Meter>,
+    reverse: Arc<ReverseRequests>,
+    /// Attempts to connect since an address last accepted one.
+    attempts: AtomicUsize,
 }
 
 impl Connector {
@@ -165,6 +169,7 @@ impl Connector {
         tls: Option<&PeerTls>,
         dead_after: Duration,
         meter: Arc<Meter>,
+        reverse: Arc<ReverseRequests>,
     ) -> Result<Arc<Connector>, LinkError> {
         let addresses = urls.iter().map(|url| address(url)).collect::<Result<Vec<_>, _>>()?;
         if addresses.is_empty() {
@@ -176,7 +181,17 @@ impl Connector {
         let (network, tls) = (network.clone(), tls.cloned());
         let (turn, reached) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let dead_after = dead_after.max(Duration::from_secs(1));
-        Ok(Arc::new(Connector { network, addresses, turn, reached, tls, dead_after, meter }))
+        Ok(Arc::new(Connector {
+            network,
+            addresses,
+            turn,
+            reached,
+            tls,
+            dead_after,
+            meter,
+            reverse,
+            attempts: AtomicUsize::new(0),
+        }))
     }
 
     /// Connects to the next address.
@@ -192,10 +207,42 @@ impl Connector {
         self.connect_to(self.reached.load(Ordering::Relaxed)).await
     }
 
+    /// Like `connect_again`, but never by a reverse connection, and without counting its bytes.
+    pub(super) async fn dial_again(&self) -> io::Result<Metered> {
+        let address = &self.addresses[self.reached.load(Ordering::Relaxed)];
+        self.establish(address, self.dial(address), Arc::default()).await
+    }
+
     async fn connect_to(&self, index: usize) -> io::Result<Metered> {
-        let address = self.addresses[index].clone();
+        let address = &self.addresses[index];
+        let has_tried_others = self.attempts.fetch_add(1, Ordering::Relaxed) + 1 >= self.addresses.len();
+        let socket = async {
+            if has_tried_others {
+                self.reverse.dial_or_request(|| self.dial(address), self.dead_after).await
+            } else {
+                self.dial(address).await
+            }
+        };
+        self.establish(address, socket, self.meter.clone()).await
+    }
+
+    async fn dial(&self, address: &Address) -> io::Result<Stream> {
+        let socket = match &address.place {
+            Place::Tcp { host, port } => self.network.connect(host, *port).await?,
+            Place::File(path) => environment::connect_file(path).await?,
+        };
+        self.attempts.store(0, Ordering::Relaxed);
+        Ok(socket)
+    }
+
+    async fn establish(
+        &self,
+        address: &Address,
+        socket: impl Future<Output = io::Result<Stream>>,
+        meter: Arc<Meter>,
+    ) -> io::Result<Metered> {
         let tls = self.tls.as_ref().map(|tls| tokio_rustls::TlsConnector::from((tls.client)()));
-        let connecting = connect(&*self.network, address, tls, self.meter.clone());
+        let connecting = async { secure(socket.await?, address.clone(), tls, meter).await };
         tokio::time::timeout(CONNECT_TIMEOUTS * self.dead_after, connecting).await?
     }
 
@@ -219,16 +266,13 @@ impl Connector {
     }
 }
 
-async fn connect(
-    network: &dyn Network,
+/// Adds TLS if the address asks for it.
+async fn secure(
+    socket: Stream,
     address: Address,
     tls: Option<tokio_rustls::TlsConnector>,
     meter: Arc<Meter>,
 ) -> io::Result<Metered> {
-    let socket = match &address.place {
-        Place::Tcp { host, port } => network.connect(host, *port).await?,
-        Place::File(path) => environment::connect_file(path).await?,
-    };
     let Some(tls) = tls.filter(|_| address.secure) else {
         return Ok(Metered::new(socket, meter));
     };

@@ -46,6 +46,8 @@ pub(crate) enum Content {
     Proposals,
     /// A leader's snapshot (snapshot.rs).
     Snapshot,
+    /// Nothing: the other member uses the connection as if it had opened it (reverse.rs).
+    Reverse,
 }
 
 impl Content {
@@ -54,6 +56,7 @@ impl Content {
             Content::Entries => &[0],
             Content::Proposals => &[1],
             Content::Snapshot => &[2],
+            Content::Reverse => &[3],
         })
     }
 
@@ -62,6 +65,7 @@ impl Content {
             [0] => Some(Content::Entries),
             [1] => Some(Content::Proposals),
             [2] => Some(Content::Snapshot),
+            [3] => Some(Content::Reverse),
             _ => None,
         }
     }
@@ -107,10 +111,14 @@ impl Tickets {
 
 /// Connects for the stream with this ticket.
 pub(crate) async fn open(connector: &Connector, ticket: u64) -> io::Result<Metered> {
-    let mut stream = connector.connect_again().await?;
+    present(connector.connect_again().await?, ticket, connector.dead_after()).await
+}
+
+/// Presents the ticket on a new connection.
+pub(super) async fn present(mut stream: Metered, ticket: u64, dead_after: Duration) -> io::Result<Metered> {
     stream.write_all(&begin(ticket)).await?;
     let mut answer = EMPTY_FRAME;
-    timeout(connector.dead_after(), stream.read_exact(&mut answer)).await??;
+    timeout(dead_after, stream.read_exact(&mut answer)).await??;
     if answer != EMPTY_FRAME {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the ticket was not accepted"));
     }
@@ -292,7 +300,7 @@ mod tests {
     fn connector(addresses: &[std::net::SocketAddr]) -> Arc<Connector> {
         let urls: Vec<_> = addresses.iter().map(|address| format!("http://{address}")).collect();
         let network = crate::environment::Environment::system().network;
-        Connector::new(&network, &urls, None, DEAD_AFTER, Arc::default()).unwrap()
+        Connector::new(&network, &urls, None, DEAD_AFTER, Arc::default(), Arc::default()).unwrap()
     }
 
     #[tokio::test]

@@ -24,8 +24,9 @@ use wire::peerpb::Frame;
 use super::appends::{Follower, appends};
 use super::direct::{self, Content};
 use super::probes::{self, UnusedTicket};
+use super::quorum::Heartbeat;
 use super::{Client, Link, LinkError, Peers, completion, frame};
-use crate::codec;
+use crate::codec::{self, Question};
 use crate::environment::Environment;
 use crate::log_store::LogStore;
 use crate::metrics::Counters;
@@ -122,6 +123,18 @@ fn malformed(error: &codec::CodecError) -> RPCError<TypeConfig> {
 impl NetAppend<TypeConfig> for Connection {
     async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Rpc<AppendResult> {
         let (mut client, link) = self.control()?;
+        let heartbeat = self.network.peers.quorum.lock().heartbeat(rpc.vote.leader_id.term, self.target);
+        match heartbeat {
+            Heartbeat::Send => {}
+            Heartbeat::AskFirst => {
+                let question = link.request(frame(codec::to_bytes(&Question::WhoAreYou)));
+                self.answer(client.ask(question)).await?;
+            }
+            Heartbeat::Withhold => {
+                return Err(RPCError::Unreachable(Unreachable::from_string("the leader has stepped down")));
+            }
+        }
+
         let request = link.request(frame(codec::append_request_bytes(&rpc, None)));
         let answer = self.answer(client.append_once(request)).await?;
         codec::append_result(answer).map_err(|error| malformed(&error))

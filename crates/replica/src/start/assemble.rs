@@ -190,10 +190,18 @@ pub(super) async fn assemble(
 
 pub(super) fn serve_peers(
     parts: &Parts,
-    listeners: Vec<Box<dyn Listener>>,
+    mut listeners: Vec<Box<dyn Listener>>,
     removed_by_force: Arc<BTreeSet<u64>>,
 ) {
     let Lifetime { tasks, peer_ports, snapshots, .. } = &parts.lifetime;
+    if !listeners.is_empty() {
+        listeners.push(peer_server::reverse_listener(
+            parts.cluster.clone(),
+            tasks,
+            peer_ports.lock().clone(),
+        ));
+    }
+
     for listener in listeners {
         let service = peer_server::Service {
             cluster: parts.cluster.clone(),
@@ -206,7 +214,6 @@ pub(super) fn serve_peers(
             snapshots: snapshots.clone(),
             removed_by_force: removed_by_force.clone(),
             counters: parts.counters.clone(),
-            tickets: Arc::default(),
             tasks: tasks.clone(),
             shutdown: peer_ports.lock().clone(),
         };
@@ -236,7 +243,10 @@ fn start_tasks(parts: &Parts) {
         data_dir: data_dir.clone(),
     };
     tasks.spawn("lease expiry", parts.lessor.clone().expire_leases());
-    tasks.spawn("raft timers", timers::run(cluster(), voting(), counters(), shutdown()));
+    tasks.spawn(
+        "raft timers",
+        timers::run(cluster(), parts.storage.log.clone(), voting(), counters(), shutdown()),
+    );
     tasks.spawn("disk watchdog", stall::run(cluster(), storage(), shutdown()));
     tasks.spawn("log purge", purge::run(cluster(), storage(), counters(), shutdown()));
     tasks.spawn("peer probes", prober::run(cluster(), shutdown()));
