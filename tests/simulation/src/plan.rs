@@ -56,6 +56,8 @@ pub enum Target {
     Leader,
     /// Any member: this number modulo their count.
     One(usize),
+    /// The member this many places after the leader.
+    AfterLeader(usize),
     /// A majority that includes the leader.
     Majority,
     All,
@@ -107,6 +109,21 @@ pub enum Kind {
     Reset(Target),
     /// Lets the target's disk finish nothing until the fault ends.
     HungDisk(Target),
+    /// Breaks the way from one member to another, both counted from the leader. Only with weather.
+    OneWay(usize, usize, Break),
+    /// Cuts the target off and connects it again, each for this many milliseconds.
+    Flap(Target, u64),
+}
+
+/// What is wrong on the way from one member to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Break {
+    /// All messages are lost, whichever member opened their connection.
+    Loses,
+    /// Connections that the first member opens are refused or reset.
+    PortRefuses,
+    /// Connections that the first member opens carry nothing.
+    PortDrops,
 }
 
 impl fmt::Display for Fault {

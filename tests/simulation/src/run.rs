@@ -7,6 +7,7 @@
 mod active_faults;
 mod answers;
 mod machines;
+mod majority;
 mod observations;
 mod recovery;
 mod report;
@@ -248,6 +249,7 @@ impl Run {
                 self.begin(fault);
             }
             self.end_faults(now_ms);
+            self.flap(now_ms);
             self.step()?;
         }
         self.heal();

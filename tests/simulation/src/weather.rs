@@ -6,6 +6,7 @@
 use replica::Buffers;
 use wal::sim_disk::crash::Random;
 
+use crate::matrix;
 use crate::operator::Changes;
 use crate::plan::{Fault, Kind, Plan, Target};
 
@@ -53,6 +54,8 @@ pub enum Situation {
     Moves,
     /// No majority for longer than a lease lasts.
     Outage,
+    /// Broken links, closed ports and slow disks. It has seeds of its own (matrix.rs).
+    Matrix,
 }
 
 pub const SITUATIONS: [Situation; 10] = [
@@ -69,6 +72,9 @@ pub const SITUATIONS: [Situation; 10] = [
 ];
 
 pub(crate) fn of(seed: u64) -> Option<Situation> {
+    if matrix::has(seed) {
+        return Some(Situation::Matrix);
+    }
     let number = seed.checked_sub(FIRST_SEED).filter(|number| number.is_multiple_of(3))? / 3;
     Some(SITUATIONS[(number % SITUATIONS.len() as u64) as usize])
 }
@@ -96,6 +102,7 @@ pub(crate) fn apply(plan: &mut Plan) {
         Situation::Far | Situation::VeryFar => far(&mut random, plan, &mut weather),
         Situation::NarrowLog | Situation::NarrowSnapshot => narrow(&mut random, plan, &mut weather),
         Situation::Sizes | Situation::Pair | Situation::Moves => changes(&mut random, plan, situation),
+        Situation::Matrix => matrix::draw(&mut random, plan, &mut weather),
         Situation::Proxy => {
             (weather.passes_half_close, weather.round_trip_ms) = (false, one_of(&mut random, [4, 30]));
             for (at_ms, target) in
@@ -121,7 +128,7 @@ pub(crate) fn apply(plan: &mut Plan) {
     plan.weather = Some(weather);
 }
 
-fn one_of<const COUNT: usize>(random: &mut Random, values: [u64; COUNT]) -> u64 {
+pub(crate) fn one_of<const COUNT: usize>(random: &mut Random, values: [u64; COUNT]) -> u64 {
     values[random.below(COUNT as u64) as usize]
 }
 

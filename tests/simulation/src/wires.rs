@@ -1,4 +1,5 @@
-//! What lies between two members in a run with weather: distance, a narrow link with a deep queue, a proxy.
+//! What lies between two members in a run with weather: distance, a narrow link with a deep queue, a proxy, a
+//! firewall.
 //!
 //! Each connection between members passes a relay on the host that opened it.
 //! Invariant: a relay never loses or reorders bytes; it delays them or ends the connection.
@@ -18,12 +19,15 @@ use tokio_util::sync::CancellationToken;
 use turmoil::net::TcpStream;
 
 use crate::member::host;
+use crate::plan::Break;
 use crate::weather::Weather;
 use crate::workload::now_ns;
 
 const PACKET_SIZE_BYTES: usize = 4_096;
 /// Packets of one connection that a narrow link's queue takes in each direction.
 const QUEUE_PACKETS_MAX: usize = 128;
+/// Pause before a packet that a firewall has dropped is sent again.
+const RETRANSMISSION: Duration = Duration::from_millis(500);
 
 pub(crate) struct Wires {
     one_way: Duration,
@@ -40,6 +44,8 @@ struct State {
     /// Cancelled to end the connections of a machine.
     resets: BTreeMap<usize, CancellationToken>,
     closed_ports: BTreeSet<(usize, u16)>,
+    /// By the machine that opens a connection and the one that accepts it.
+    firewall: BTreeMap<(usize, usize), Break>,
 }
 
 fn now() -> Duration {
@@ -54,6 +60,25 @@ impl Wires {
 
     pub(crate) fn set_rates(&self, rates: BTreeMap<usize, u64>) {
         self.state.lock().rates = rates;
+    }
+
+    pub(crate) fn set_firewall(&self, firewall: BTreeMap<(usize, usize), Break>) {
+        self.state.lock().firewall = firewall;
+    }
+
+    pub(crate) fn firewall(&self, from: usize, to: usize) -> Option<Break> {
+        self.state.lock().firewall.get(&(from, to)).copied()
+    }
+
+    /// Waits until a packet passes on a connection that `from` has opened.
+    async fn pass_firewall(&self, (from, to): (usize, usize)) -> io::Result<()> {
+        loop {
+            match self.firewall(from, to) {
+                None => return Ok(()),
+                Some(Break::PortRefuses) => return Err(io::ErrorKind::ConnectionRefused.into()),
+                Some(Break::PortDrops | Break::Loses) => sleep(RETRANSMISSION).await,
+            }
+        }
     }
 
     /// Ends all connections of the machine to and from other members.
@@ -71,6 +96,7 @@ impl Wires {
     pub(crate) async fn connect(self: Arc<Wires>, from: usize, name: &str, port: u16) -> io::Result<Stream> {
         let to = (0..64).find(|number| host(*number) == name).ok_or(io::ErrorKind::NotFound)?;
         sleep((self.arrival(from, to, 0) + self.one_way).saturating_sub(now())).await;
+        self.pass_firewall((from, to)).await?;
         if self.state.lock().closed_ports.contains(&(to, port)) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
@@ -80,8 +106,8 @@ impl Wires {
         let [one, other] =
             [from, to].map(|machine| self.state.lock().resets.entry(machine).or_default().clone());
         tokio::spawn(async move {
-            let (there, back) =
-                (self.carry(from, to, reading, far_writing), self.carry(to, from, far_reading, writing));
+            let there = self.carry((from, to), from, to, reading, far_writing);
+            let back = self.carry((from, to), to, from, far_reading, writing);
             tokio::select! {
                 _ = async { tokio::try_join!(there, back) } => {}
                 () = one.cancelled() => {}
@@ -106,6 +132,7 @@ impl Wires {
     /// One direction. An error ends both.
     async fn carry(
         &self,
+        opened: (usize, usize),
         from: usize,
         to: usize,
         mut reading: impl AsyncRead + Unpin,
@@ -127,8 +154,10 @@ impl Wires {
                 if at > now() {
                     sleep(at - now()).await;
                 }
+                self.pass_firewall(opened).await?;
                 writing.write_all(&packet).await?;
             }
+            self.pass_firewall(opened).await?;
             if self.passes_half_close {
                 writing.shutdown().await
             } else {

@@ -9,7 +9,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use simulation::{
-    Fault, Keep, Kind, Plan, Report, SITUATIONS, Situation, Target, run, shrink, weather_seeds,
+    Break, Fault, Keep, Kind, Plan, Report, SITUATIONS, Situation, Target, matrix_seeds, run, shrink,
+    weather_seeds,
 };
 
 /// Number of seeds in a short run. Each takes about a second.
@@ -160,6 +161,41 @@ fn a_leader_whose_disk_hangs_hands_over() {
 fn a_working_majority_answers_in_every_weather() {
     let rounds = number("ROUNDS").unwrap_or(2) as usize;
     for seed in weather_seeds().take(rounds * SITUATIONS.len()) {
+        check(&Plan::draw(seed));
+    }
+}
+
+/// Runs a plan with a matrix, but with these faults from the third second on.
+fn check_matrix(members: usize, lasts_ms: u64, kinds: &[Kind]) {
+    let mut plan = matrix_seeds(0).map(Plan::draw).find(|plan| plan.settings.members == members).unwrap();
+    plan.faults = kinds.iter().map(|kind| Fault { at_ms: 2_000, lasts_ms, kind: *kind }).collect();
+    plan.length_ms = 2_000 + lasts_ms;
+    plan.load.timeout_ms = 4_000;
+
+    let report = check(&plan);
+    assert!(report.outage_ms_max < lasts_ms, "the majority served only after the faults");
+}
+
+#[test]
+fn a_leader_that_reaches_one_of_four_followers_lets_it_vote() {
+    let cut = |to| Kind::OneWay(0, to, Break::Loses);
+    check_matrix(5, 10_000, &[cut(2), cut(3), Kind::Kill(Target::AfterLeader(4))]);
+}
+
+#[test]
+fn followers_serve_although_the_leaders_port_is_closed() {
+    check_matrix(3, 10_000, &[Kind::OneWay(1, 0, Break::PortDrops), Kind::OneWay(2, 0, Break::PortRefuses)]);
+}
+
+#[test]
+fn members_with_slow_disks_replace_their_leader() {
+    check_matrix(3, 20_000, &[Kind::SlowDisk(Target::All, 800), Kind::Kill(Target::Leader)]);
+}
+
+#[test]
+fn a_connected_majority_serves_under_any_matrix() {
+    let seeds = number("SEEDS").unwrap_or(2) as usize;
+    for seed in matrix_seeds(number("SEED").unwrap_or(0)).take(seeds) {
         check(&Plan::draw(seed));
     }
 }

@@ -46,7 +46,7 @@ impl Planted {
 
 /// Each bug with a seed that finds it quickly. If plans change, that seed may no longer find it; then similar seeds are
 /// tried.
-const BUGS: [(Planted, u64); 37] = [
+const BUGS: [(Planted, u64); 40] = [
     (Planted::Wal(Wal::MarksIgnored), 11),
     (Planted::Wal(Wal::SyncRetried), 66),
     (Planted::Mvcc(Mvcc::RefusedByReadInPart), 101),
@@ -76,6 +76,9 @@ const BUGS: [(Planted, u64); 37] = [
     (Planted::Replica(Replica::JointNotFinished), 2292),
     (Planted::Replica(Replica::DecidesAloneEarly), 2022),
     (Planted::Replica(Replica::NoTimeAfterOutage), 2028),
+    (Planted::Replica(Replica::LeadsWithoutQuorum), 3001),
+    (Planted::Replica(Replica::VoteSyncIgnored), 3001),
+    (Planted::Replica(Replica::NoReverseConnections), 3001),
     (Planted::Store(Store::ServesBeforeJoining), 2019),
     (Planted::Store(Store::ProgressOvertakes), 1),
     (Planted::Store(Store::CursorReset), 2),

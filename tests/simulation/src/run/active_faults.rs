@@ -11,7 +11,7 @@ use wal::sim_disk::Faults;
 use super::Run;
 use crate::links::{self, Links};
 use crate::member::{Machine, host};
-use crate::plan::{Fault, Kind, Target};
+use crate::plan::{Break, Fault, Kind, Target};
 
 /// An active fault.
 pub(super) struct Active {
@@ -37,6 +37,7 @@ impl Run {
         match target {
             Target::Leader => vec![leader],
             Target::One(number) => vec![present[number % count]],
+            Target::AfterLeader(steps) => vec![present[(place + steps) % count]],
             Target::Majority => (0..count / 2 + 1).map(|step| present[(place + step) % count]).collect(),
             Target::All => present,
         }
@@ -65,10 +66,14 @@ impl Run {
             | Kind::Narrow(target, _)
             | Kind::Reset(target)
             | Kind::HungDisk(target)
+            | Kind::Flap(target, _)
             | Kind::Unreachable(target) => self.members(target),
             Kind::Link(one, other) => {
                 let present = self.present();
                 vec![present[one % present.len()], present[other % present.len()]]
+            }
+            Kind::OneWay(from, to, _) => {
+                [from, to].map(|steps| self.members(Target::AfterLeader(steps))).concat()
             }
             Kind::MoveLeader => self.members(Target::Leader),
         };
@@ -104,6 +109,8 @@ impl Run {
                 | Kind::Deaf(_)
                 | Kind::Hold(_)
                 | Kind::Link(..)
+                | Kind::OneWay(..)
+                | Kind::Flap(..)
                 | Kind::SlowLink(..)
                 | Kind::Unreachable(_) => {}
             }
@@ -121,6 +128,16 @@ impl Run {
             std::mem::take(&mut self.active).into_iter().partition(|active| active.until_ms <= now_ms);
         self.active = active;
         self.undo(over);
+    }
+
+    pub(super) fn flap(&mut self, now_ms: u64) {
+        let turns = |active: &Active| match active.kind {
+            Kind::Flap(_, period_ms) => (now_ms - active.since_ms).is_multiple_of(period_ms),
+            _ => false,
+        };
+        if self.active.iter().any(turns) {
+            self.set_links();
+        }
     }
 
     pub(super) fn undo(&mut self, over: Vec<Active>) {
@@ -141,11 +158,17 @@ impl Run {
     pub(super) fn set_links(&mut self) {
         let count = self.machines.len();
         let (mut wanted, mut rates) = (Links::new(), BTreeMap::new());
-        for Active { kind, members, .. } in &self.active {
+        let mut firewall = BTreeMap::new();
+        for Active { kind, members, since_ms, .. } in &self.active {
             let others = || (0..count).filter(|other| !members.contains(other));
             let pairs = members.iter().flat_map(|one| others().map(move |other| (*one, other)));
             match kind {
-                Kind::Partition(_) => pairs.for_each(|(one, other)| {
+                Kind::OneWay(_, _, Break::Loses) => links::lose(&mut wanted, members[0], members[1]),
+                Kind::OneWay(_, _, closed) => {
+                    firewall.insert((members[0], members[1]), *closed);
+                }
+                Kind::Flap(_, period_ms) if (self.now_ms() - since_ms) / period_ms % 2 == 1 => {}
+                Kind::Partition(_) | Kind::Flap(..) => pairs.for_each(|(one, other)| {
                     links::lose(&mut wanted, one, other);
                     links::lose(&mut wanted, other, one);
                 }),
@@ -190,6 +213,7 @@ impl Run {
         }
         if let Some(wires) = &self.wires {
             wires.set_rates(rates);
+            wires.set_firewall(firewall);
         }
         links::set(&self.sim, count, self.plan.latency_ms_max, &mut self.links, wanted);
     }

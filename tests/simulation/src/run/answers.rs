@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Run;
 use crate::plan::Kind;
-use crate::weather::answer_bound_ms;
+use crate::weather::{Situation, answer_bound_ms};
 
 /// Since when each condition has held, by machine.
 #[derive(Default)]
@@ -15,10 +15,12 @@ pub(super) struct Demands {
     must_answer: BTreeMap<usize, u64>,
     leads_with_hung_disk: BTreeMap<usize, u64>,
     is_joint: BTreeMap<usize, u64>,
+    /// By set of machines, with a bit for each.
+    pub is_connected: BTreeMap<usize, u64>,
 }
 
 /// For how long the condition has held.
-fn held_ms(since: &mut BTreeMap<usize, u64>, number: usize, holds: bool, now_ms: u64) -> u64 {
+pub(super) fn held_ms(since: &mut BTreeMap<usize, u64>, number: usize, holds: bool, now_ms: u64) -> u64 {
     if !holds {
         since.remove(&number);
         return 0;
@@ -34,6 +36,10 @@ impl Run {
 
     pub(super) fn demand_answers(&mut self) -> Result<(), String> {
         let Some(weather) = self.plan.weather.filter(|_| !self.shared.stopping()) else { return Ok(()) };
+        if weather.situation == Situation::Matrix {
+            return self.demand_majority();
+        }
+
         let (now_ms, election_ms) = (self.now_ms(), self.plan.settings.election_timeout_ms);
         let is_excused = |kind, lasted_ms| match kind {
             Kind::Hold(_) | Kind::HungDisk(_) => true,
@@ -69,7 +75,8 @@ impl Run {
     /// Stops each member in turn, until all others have answered a write and a read.
     pub(super) fn stop_each(&mut self) -> Result<(), String> {
         let voters = self.shared.roster.live();
-        if self.plan.weather.is_none() || voters.len() < 3 {
+        if self.plan.weather.is_none_or(|weather| weather.situation == Situation::Matrix) || voters.len() < 3
+        {
             return Ok(());
         }
         for stopped in &voters {

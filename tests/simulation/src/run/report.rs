@@ -50,6 +50,8 @@ pub struct Report {
     pub batches: usize,
     pub looks: u64,
     pub healed_ms: u64,
+    /// In a run with a matrix, the longest time in which a majority was connected and none served.
+    pub outage_ms_max: u64,
     /// The search for a valid order took too long and was stopped.
     pub undecided: bool,
 }
