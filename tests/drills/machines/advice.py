@@ -4,29 +4,42 @@ Only `binnacle` is really run. The operator imitates `timedatectl`; any other pr
 """
 
 import dataclasses
+import json
 import re
 import shlex
+import time
+from pathlib import Path
 
 from . import laws
-from .cluster import Cluster
+from .cluster import Cluster, serves
 from .expectations import settle
-from .machine import Machine, note
+from .hardware import run
+from .machine import History, Machine, note
 from .operations import join, type_invitation
 from .outcome import PATIENCE_S, Broken, Law, attempts
 from .recovery import accept_recovery
 from .script import step
 
+# The operator gives a member with a damaged folder this long before a last resort.
+CATCH_UP_S = 30
 PROBLEM = re.compile(r"^PROBLEM +(.*)((?:\n +.*)*)", re.MULTILINE)
-IF_LOST = re.compile(r"\b[Ii]f [^`.;:]*\blost\b")
-INSTRUCTION = re.compile(r"`(?P<command>[^`]+)`|\b[Oo]n (?P<place>m\d+|a member|another member)|\b(?P<stop>[Ss]top)\b")
+CONDITION = re.compile(r"(\b[Ii]f [^`.,;:]*)")
+INSTRUCTION = re.compile(
+    r"`(?P<command>[^`]+)`(?P<elsewhere> prints on a member)?"
+    r"|\b[Oo]n (?P<place>m\d+|another member|both machines|this machine)"
+    r"|(?P<stop>\b[Ss]top it\b)"
+    r"|(?P<start>\bStart them\b)"
+    r"|(?P<clock>\bset the clock\b)"
+    r"|take (?P<flag>\S+) out of (?P<file>[^\s,]+)"
+)
 
 
 @dataclasses.dataclass
 class Advice:
     text: str
     printed_on: Machine
-    # The machine that it is about.
-    subject: Machine
+    # The machines that it is about.
+    subjects: list[Machine]
 
 
 @step
@@ -42,7 +55,7 @@ def heal(cluster: Cluster, *wanted: Machine) -> None:
 
 
 def follow_until_sound(cluster: Cluster) -> None:
-    previous = None
+    previous: list[Advice] = []
     for _ in attempts(pause_s=1, limit_s=2 * PATIENCE_S):
         defect = laws.observed_defect(cluster)
         workplace = laws.workplace(cluster)
@@ -51,53 +64,105 @@ def follow_until_sound(cluster: Cluster) -> None:
             return
 
         # The operator looks twice, because members may still be starting.
-        advice = of_refusals(cluster) or of_doctor(cluster, workplace, typed.output)
-        if advice != previous:
-            previous = advice
-            continue
-
-        if any(follow(cluster, each) for each in advice):
-            previous = None
+        advice = of_logs(cluster) + of_doctor(cluster, workplace, typed.output)
+        lasting = [each for each in advice if each in previous]
+        has_acted = any(follow(cluster, each) for each in lasting)
+        previous = [] if has_acted else advice
 
     law = Law.ADVICE if typed.status != 0 and defect else Law.DOCTOR
     raise Broken(law, f"{defect or 'the cluster is sound'}, and doctor says:\n{typed.output}")
 
 
-def of_refusals(cluster: Cluster) -> list[Advice]:
-    ended = [machine for machine in cluster.members() if machine.has_ended_by_itself()]
-    errors = [Advice(machine.output().rpartition("binnacle: ")[2], machine, machine) for machine in ended]
-    return [error for error in errors if "`" in error.text]
+def of_logs(cluster: Cluster) -> list[Advice]:
+    """The error of each member that has ended, and the last advice of each that waits."""
+    advice = []
+    for machine in cluster.members():
+        if machine.has_ended_by_itself():
+            advice.append(Advice(machine.output().rpartition("binnacle: ")[2], machine, [machine]))
+        elif machine.is_running() and not serves(machine):
+            lines = re.findall(r"(?:WARN|ERROR) (.*`)", machine.output())
+            advice += [Advice(line, machine, [machine]) for line in lines[-1:]]
+    return advice
 
 
 def of_doctor(cluster: Cluster, workplace: Machine, output: str) -> list[Advice]:
     advice = []
     for problem, remedy in PROBLEM.findall(output):
         named = [cluster.names[word] for word in re.findall(r"\w+", problem) if word in cluster.names]
-        advice.append(Advice(remedy, workplace, named[0] if named else workplace))
-    return advice
+        advice.append(Advice(remedy, workplace, named or [workplace]))
+    return advice or [Advice(output.partition("binnacle: ")[2], workplace, [workplace])]
+
+
+def applies(cluster: Cluster, condition: str, subject: Machine) -> bool:
+    """The operator knows what has happened to the machines."""
+    members = cluster.members()
+    are_most_lost = 2 * sum(member.is_lost for member in members) >= len(members)
+
+    if "are lost" in condition:
+        return are_most_lost
+    if "members run" in condition:
+        return len(members) > 1 and not are_most_lost
+    if "is lost" in condition:
+        return subject.is_lost
+    if "clock" in condition:
+        return subject.has_wrong_clock()
+    # A last resort, for a member that runs and does not heal by itself.
+    is_stuck = subject.is_damaged and time.monotonic() - subject.started_at > CATCH_UP_S
+    return subject.is_running() and (subject.history is History.OWN or subject.is_misplaced or is_stuck)
 
 
 def follow(cluster: Cluster, advice: Advice) -> bool:
     """Returns whether there was anything to do."""
-    branches = IF_LOST.split(advice.text, maxsplit=1)
-    is_lost = any(member.is_lost for member in cluster.members())
-    text = branches[-1] if is_lost else branches[0]
-    note(f"  advice on {advice.printed_on}: {text.strip()}")
+    subject = advice.subjects[0]
+    text, *rest = CONDITION.split(advice.text)
+    for condition, steps in zip(rest[::2], rest[1::2], strict=True):
+        if "`" in steps and applies(cluster, condition, subject):
+            text = steps
+            break
 
-    place = advice.printed_on
-    must_stop = False
+    places: list[Machine] = []
     has_acted = False
     for instruction in INSTRUCTION.finditer(text):
         if instruction["place"]:
-            place = cluster.names.get(instruction["place"]) or laws.workplace(cluster)
+            places = machines_called(cluster, advice, instruction["place"])
         elif instruction["stop"]:
-            must_stop = True
+            (places or advice.subjects)[0].stop()
+        elif instruction["clock"]:
+            has_acted |= type_command(cluster, subject, subject, ["timedatectl", "set-ntp", "true"])
+        elif instruction["flag"]:
+            take_out(instruction["flag"], Path(instruction["file"]))
+        elif instruction["start"]:
+            for member in cluster.members():
+                has_acted |= type_command(cluster, member, member, ["binnacle", "up"])
         else:
-            if must_stop:
-                place.stop()
-                must_stop = False
-            has_acted |= type_command(cluster, place, advice.subject, shlex.split(instruction["command"]))
+            if instruction["elsewhere"]:
+                places = machines_called(cluster, advice, "another member")
+            for place in places or [advice.printed_on]:
+                has_acted |= type_command(cluster, place, subject, shlex.split(instruction["command"]))
+
+    if has_acted:
+        note(f"  that was the advice on {advice.printed_on}: {advice.text.strip()}")
     return has_acted
+
+
+def machines_called(cluster: Cluster, advice: Advice, words: str) -> list[Machine]:
+    match words:
+        case "this machine":
+            return [advice.printed_on]
+        case "both machines":
+            return advice.subjects
+        case "another member":
+            return [cluster.serving_member(besides=advice.subjects[0])]
+        case name:
+            return [cluster.names[name]]
+
+
+def take_out(flag: str, file: Path) -> None:
+    sections = json.loads(file.read_text())
+    for flags in sections.values():
+        flags.pop(flag, None)
+    file.write_text(json.dumps(sections))
+    run("sync", file)
 
 
 def type_command(cluster: Cluster, place: Machine, subject: Machine, words: list[str]) -> bool:
@@ -108,7 +173,7 @@ def type_command(cluster: Cluster, place: Machine, subject: Machine, words: list
             place.start(*flags)
             settle(cluster, place)
         case ["binnacle", *arguments]:
-            typed = place.type(*arguments)
+            typed = place.type(*arguments, answer="yes")
             if typed.status == 0:
                 record_effect(cluster, place, subject, arguments, typed.output)
         case ["timedatectl", "set-ntp", "true"]:
@@ -126,7 +191,7 @@ def record_effect(cluster: Cluster, place: Machine, subject: Machine, arguments:
             cluster.names[name].is_member = False
         case ["member", "reset", *_]:
             place.forget_data()
-        case ["member", "token", *_] if not subject.is_member:
+        case ["member", "token", *_]:
             subject.stop()
             type_invitation(cluster, subject, output)
             settle(cluster, subject)

@@ -7,7 +7,7 @@ from typing import Any
 
 from .machine import Machine
 
-TIMEOUT_S = 4
+TIMEOUT_S = 6
 # Secrets, so that a lost encryption key shows as well.
 SECRETS = "/api/v1/namespaces/default/secrets"
 

@@ -14,7 +14,7 @@ from .machine import History, Machine, note
 from .outcome import Broken, Law, attempts, require
 
 LABELS = tuple("abcdef")
-WRITE_PAUSE_S = 1.0
+WRITE_PAUSE_S = 2.0
 
 
 class Cluster:
@@ -72,7 +72,7 @@ class Cluster:
     def working(self) -> list[Machine]:
         """The members that have no reason not to serve."""
         running = [each for each in self.members() if each.is_running() and each.port.is_plugged]
-        return [each for each in running if not each.is_damaged and not each.has_wrong_clock()]
+        return [each for each in running if not (each.is_damaged or each.is_misplaced or each.has_wrong_clock())]
 
     def has_majority(self) -> bool:
         return 2 * len(self.working()) > len(self.members())
@@ -124,6 +124,7 @@ class Cluster:
             machine.history = History.LEFT_BEHIND
         survivor.is_member = True
         survivor.is_damaged = False
+        survivor.is_misplaced = False
         survivor.history = History.SHARED
         survivor.first_flags = []
 

@@ -67,6 +67,16 @@ def says(_: Cluster, machine: Machine, pattern: str) -> None:
 
 
 @step
+def doctor_objects(cluster: Cluster, pattern: str) -> None:
+    """`doctor` comes to report a problem that matches the regular expression."""
+    for _ in attempts(pause_s=1):
+        output = laws.doctor(cluster, laws.workplace(cluster)).output
+        if re.search(f"PROBLEM .*{pattern}", output):
+            return
+    raise Broken(Law.DOCTOR, f"it reports no problem with {pattern}:\n{output}")
+
+
+@step
 def node_gets_range(cluster: Cluster) -> None:
     """A new node gets a podCIDR, whichever member runs the controllers."""
     require("cluster-cidr" in cluster.options, "the cluster has no range of pods")

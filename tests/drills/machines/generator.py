@@ -139,9 +139,16 @@ def rotation(draw: Draw) -> Lines:
 def settings(draw: Draw) -> Lines:
     one = draw.choice(draw.members)
     setting = draw.choice(["quota", "short-log", "gate", "other-cidr", "misspelt"])
-    yield from [f"configure {one} {setting}", draw.halt(one), f"start {one}", f"settle {one}", "check"]
-    if setting not in ("quota", "short-log"):
-        yield from [f"configure {one} usual", f"stop {one}", f"start {one}", "serving"]
+    yield from [f"configure {one} {setting}", draw.halt(one), f"start {one}", f"settle {one}"]
+
+    disputed = {"quota": "quota-backend-bytes", "gate": "feature-gates", "other-cidr": "cluster-cidr"}.get(setting)
+    if disputed and len(draw.members) > 1:
+        yield from [f"doctor-objects {disputed}", "heal"]
+    else:
+        yield "check"
+
+    if disputed or setting == "misspelt":
+        yield from [f"configure {one} usual", f"stop {one}", f"start {one}", "heal"]
     if "cluster-cidr" in draw.options:
         yield "node-gets-range"
 
@@ -178,10 +185,20 @@ def emptied(draw: Draw) -> Lines:
     yield "serving"
 
 
+def deleted_file(draw: Draw) -> Lines:
+    one = draw.choice(draw.members)
+    names = ["pki", "pki/sa.key", "admin.kubeconfig", "flags.json", "settings.json", "cluster.json"]
+    names += ["data/member/wal", "data/member/state.redb"]
+    yield from [draw.halt(one), f"delete {one} {draw.choice(names)}", f"start {one}", f"settle {one}"]
+
+
 def copied_folder(draw: Draw) -> Lines:
     source, other, *_ = draw.shuffled()
     target = draw.choice([source, source, other, draw.spare])
     yield from [draw.halt(source), f"save-folder {source}", f"start {source}", "serving", "write"]
+    if draw.chance(0.3):
+        # The copy has keys or members that the cluster no longer has.
+        yield from draw.choice([[f"rotate {other} ca --now"], [f"remove {other}", f"join {other}"]])
 
     if target == draw.spare:
         yield from [f"put-folder {source} {target}", f"start {target}", f"settle {target}", "write", f"lose {target}"]
@@ -233,7 +250,7 @@ def recovery(draw: Draw) -> Lines:
 def left_behind(draw: Draw, machines: list[str]) -> Lines:
     yield "write"
     if returning := [machine for machine in machines if draw.chance()]:
-        yield from [line("start", *returning), line("settle", *returning), "check", line("stop", *returning)]
+        yield from [line("start", *returning), line("settle", *returning), "serving", "check", line("stop", *returning)]
     yield from (f"reset {machine}" for machine in machines if draw.chance())
 
 
@@ -250,6 +267,7 @@ EPISODES: dict[Callable[[Draw], Lines], int] = {
     recovery: 2,
     new_address: 3,
     emptied: 3,
+    deleted_file: 3,
     copied_folder: 3,
     one_restored: 3,
 }

@@ -2,14 +2,14 @@
 
 import dataclasses
 import enum
+import os
 import shlex
-import shutil
 import subprocess
 import sysconfig
 import time
 from pathlib import Path
 
-from .hardware import Disk, Port
+from .hardware import Disk, Port, run
 from .outcome import PATIENCE_S, Broken, Law, require
 
 FAKETIME = Path(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1")
@@ -51,6 +51,7 @@ class Machine:
 
         self.process: subprocess.Popen[bytes] | None = None
         self.output_offset = 0
+        self.started_at = 0.0
         # Of the command that founded or joined, as a unit file would repeat them.
         self.first_flags: list[str] = []
         # For the next start only.
@@ -60,6 +61,8 @@ class Machine:
         self.is_lost = False
         # Its folder was changed by hand, and it has not served since.
         self.is_damaged = False
+        # Its folder belongs to another address.
+        self.is_misplaced = False
         self.history = History.SHARED
         # The writes that its folder is known to have.
         self.held: set[str] = set()
@@ -98,6 +101,7 @@ class Machine:
         require(not self.is_running(), f"{self} runs already")
         arguments = ["up", *flags, *self.next_flags]
         self.next_flags = []
+        self.started_at = time.monotonic()
         note(f"  {self}$ binnacle {shlex.join(arguments)} &")
 
         with self.log.open("a") as log:
@@ -121,10 +125,10 @@ class Machine:
         self.process = None
 
     def delete(self, path: Path) -> None:
-        """Deletes the folder, or its data."""
+        """Deletes the folder, or a part of it."""
         require(not self.is_running(), f"{self} still runs")
-        if path.exists():
-            shutil.rmtree(path)
+        require(path.resolve().is_relative_to(self.folder.resolve()), f"{path} is outside of the folder")
+        run("rm", "-rf", path)
         self.disk.sync()
         self.forget_data()
 
@@ -133,12 +137,20 @@ class Machine:
         self.history = History.SHARED
         self.is_damaged = True
 
-    def type(self, *arguments: str, limit_s: float = PATIENCE_S, variables: dict[str, str] | None = None) -> Typed:
-        """Runs `binnacle` without a terminal, and interrupts it after the limit."""
+    def type(
+        self, *arguments: str, limit_s: float = PATIENCE_S, variables: dict[str, str] | None = None, answer: str = ""
+    ) -> Typed:
+        """Runs `binnacle`, and interrupts it after the limit. It has a terminal only if there is an answer."""
         command = ["timeout", "--kill-after=5", str(limit_s), *self.command(list(arguments), **(variables or {}))]
+        keyboard, terminal = os.openpty()
+        os.write(keyboard, f"{answer}\n".encode())
+
+        stdin = terminal if answer else subprocess.DEVNULL
         ended = subprocess.run(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+            command, stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
         )
+        os.close(keyboard)
+        os.close(terminal)
 
         shown = [line for line in ended.stdout.splitlines() if not line.startswith("ok ")]
         note("\n".join([f"  {self}$ binnacle {shlex.join(arguments)} -> {ended.returncode}", *shown]))

@@ -72,7 +72,7 @@ def move(cluster: Cluster, *machines: Machine) -> None:
     """The machines get new addresses, and their DNS names follow."""
     for machine in machines:
         machine.port.set_address(cluster.new_address())
-        machine.first_flags = []
+        machine.is_misplaced = "by-name" not in cluster.options
         cluster.publish_address(machine)
 
 
@@ -88,6 +88,13 @@ def empty(cluster: Cluster, machine: Machine) -> None:
     """Deletes data/ and keeps the rest of the folder."""
     intact_others(cluster, machine)
     machine.delete(machine.folder / "data")
+
+
+@step
+def delete(cluster: Cluster, machine: Machine, name: str) -> None:
+    """Deletes one file or directory in the folder."""
+    intact_others(cluster, machine)
+    machine.delete(machine.folder / name)
 
 
 @step
@@ -122,6 +129,7 @@ def put_folder(cluster: Cluster, source: Machine, machine: Machine, part: str = 
     machine.delete(machine.folder / part)
     run("cp", "-a", copy / part, machine.folder / part)
     machine.disk.sync()
+    machine.is_misplaced = source is not machine and not part
 
 
 def intact_others(cluster: Cluster, machine: Machine) -> list[Machine]:

@@ -103,6 +103,7 @@ def type_invitation(cluster: Cluster, machine: Machine, invitation: str) -> None
 
     machine.is_member = True
     machine.is_lost = False
+    machine.is_misplaced = False
     machine.history = History.SHARED
     machine.start(*machine.first_flags)
 
