@@ -64,6 +64,12 @@ const SUITES: &[Suite] = &[
                      tests/clients/machines.sh target/debug/binnacle target/clients/kubernetes/bin"#,
     },
     Suite {
+        name: "drills",
+        about: "what operators do and suffer on several machines: the kept scripts, and 40 seeds",
+        script: r#"old=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)}
+                   tests/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/drills/scripts/* 1-40"#,
+    },
+    Suite {
         name: "etcd-e2e",
         about: "etcd's own end-to-end tests of 3.4 and 3.6",
         script: "tests/clients/etcd-e2e/e2e-3.4.sh; tests/clients/etcd-e2e/common-3.6.sh",
