@@ -21,7 +21,8 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub dir: PathBuf,
-    /// 1 KiB to 1 GiB; an entry must fit into one segment. May change between runs.
+    /// 1 KiB to 1 GiB; an entry must fit into one segment. May change between runs. On a small disk the log uses
+    /// smaller segments, as far as its entries allow.
     pub segment_size_bytes: u64,
     /// `false`: nothing is synced, so a power cut may lose acknowledged data; recovery reports this.
     pub fsync: bool,

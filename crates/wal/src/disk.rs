@@ -76,6 +76,10 @@ impl<D: Disk + ?Sized> Disk for Arc<D> {
     fn free_bytes(&self, path: &Path) -> Option<u64> {
         (**self).free_bytes(path)
     }
+
+    fn capacity_bytes(&self, path: &Path) -> Option<u64> {
+        (**self).capacity_bytes(path)
+    }
 }
 
 /// Files and directories. A created, renamed or removed name is durable only after `sync_directory`.
@@ -96,6 +100,11 @@ pub trait Disk: Send + Sync + 'static {
     fn elapsed(&self) -> Duration;
     /// The room on the file system of `path`, if it is known.
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+    /// The size of the file system of `path`, if it is known.
+    #[doc(hidden)]
+    fn capacity_bytes(&self, _path: &Path) -> Option<u64> {
         None
     }
 }
@@ -210,6 +219,11 @@ impl Disk for RealDisk {
         let found = rustix::fs::statvfs(path).ok()?;
         // Some file systems of user space report no size at all.
         found.f_bavail.checked_mul(found.f_frsize).filter(|_| found.f_blocks > 0)
+    }
+
+    fn capacity_bytes(&self, path: &Path) -> Option<u64> {
+        let found = rustix::fs::statvfs(path).ok()?;
+        found.f_blocks.checked_mul(found.f_frsize).filter(|bytes| *bytes > 0)
     }
 }
 

@@ -316,6 +316,18 @@ impl Wal {
         Ok(entries)
     }
 
+    /// About the size of the entries that are not purged.
+    #[doc(hidden)]
+    pub fn size_bytes(&self) -> u64 {
+        self.shared.published.index.read().size_bytes()
+    }
+
+    /// The index of the first of the newest entries that take about `size_bytes`; `None` if all entries take less.
+    #[doc(hidden)]
+    pub fn first_within(&self, size_bytes: u64) -> Option<u64> {
+        self.shared.published.index.read().first_within(size_bytes)
+    }
+
     pub fn metrics(&self) -> Metrics {
         self.shared.published.metrics.lock().clone()
     }

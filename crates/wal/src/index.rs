@@ -20,6 +20,8 @@ pub(crate) struct Segment {
     /// Index of the first live entry; only if `offsets` is not empty.
     first_live: u64,
     offsets: VecDeque<u32>,
+    /// The size of the file, once another segment follows; 0 before.
+    closed_at_bytes: u64,
 }
 
 impl Segment {
@@ -29,7 +31,15 @@ impl Segment {
         seed: Seed,
         first_index: Option<u64>,
     ) -> Segment {
-        Segment { path, file, seed, first_index, first_live: 0, offsets: VecDeque::new() }
+        Segment { path, file, seed, first_index, first_live: 0, offsets: VecDeque::new(), closed_at_bytes: 0 }
+    }
+
+    fn end_bytes(&self) -> u64 {
+        self.closed_at_bytes.max(self.offsets.back().copied().map_or(0, u64::from))
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.offsets.front().map_or(0, |first| self.end_bytes() - u64::from(*first))
     }
 
     fn end_live(&self) -> u64 {
@@ -60,6 +70,10 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn begin_segment(&mut self, segment: Segment) {
+        if let Some(last) = self.segments.back_mut() {
+            // Only an estimate depends on it.
+            last.closed_at_bytes = last.file.size_bytes().unwrap_or(0);
+        }
         self.segments.push_back(segment);
     }
 
@@ -71,6 +85,24 @@ impl Index {
         self.segments.len()
     }
 
+    /// About the size of the live entries.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.segments.iter().map(Segment::live_bytes).sum()
+    }
+
+    /// The first of the newest entries that take about `size_bytes`; `None` if all entries take less.
+    pub(crate) fn first_within(&self, mut size_bytes: u64) -> Option<u64> {
+        for segment in self.segments.iter().rev() {
+            if segment.live_bytes() > size_bytes {
+                let from = segment.end_bytes() - size_bytes;
+                let older = segment.offsets.partition_point(|offset| u64::from(*offset) < from);
+                return Some(segment.first_live + older as u64);
+            }
+            size_bytes -= segment.live_bytes();
+        }
+        None
+    }
+
     /// Adds an entry to the last segment. It follows the last entry.
     pub(crate) fn append(&mut self, index: u64, offset: u32) {
         if let Some(segment) = self.segments.back_mut() {
@@ -78,6 +110,7 @@ impl Index {
                 segment.first_live = index;
             }
             assert_eq!(segment.end_live(), index, "entries of a segment are contiguous");
+            assert!(segment.offsets.back().is_none_or(|last| *last < offset), "offsets ascend");
             segment.offsets.push_back(offset);
         }
     }

@@ -86,6 +86,7 @@ impl Spares {
             disk.sync_directory(&config.dir)?;
         }
         self.ready.extend(kept);
+        assert!(self.ready.len() <= SPARES_MAX, "the number of spare files is limited");
         Ok(())
     }
 

@@ -27,7 +27,7 @@ use crate::disk::{DirectoryLock, Disk, DiskFile, write_full};
 use crate::planted::{self, Bug};
 use crate::published::Published;
 use crate::record::{self, RecordKind, Seed};
-use crate::request::{Bounds, Request};
+use crate::request::{Bounds, Request, entry_payload_bytes_max};
 use crate::spare::Spares;
 use crate::vote_file::{LogPosition, SavedVote, VoteFile};
 
@@ -82,7 +82,9 @@ struct Batch {
 
 pub(crate) struct Writer {
     pub(crate) disk: Box<dyn Disk>,
+    /// With the segment size in use, which is below `segment_size_bytes_max` on a small disk.
     pub(crate) config: Config,
+    segment_size_bytes_max: u64,
     pub(crate) published: Arc<Published>,
     /// `None`: there is no segment with data.
     pub(crate) active: Option<Active>,
@@ -112,10 +114,14 @@ impl Writer {
     pub(crate) fn new(
         disk: Box<dyn Disk>,
         lock: Box<dyn DirectoryLock>,
-        config: Config,
+        mut config: Config,
         published: Arc<Published>,
     ) -> Writer {
+        let segment_size_bytes_max = config.segment_size_bytes;
+        config.segment_size_bytes = files::segment_size_bytes(&*disk, &config);
+
         Writer {
+            segment_size_bytes_max,
             vote_file: VoteFile::new(&config.dir),
             vote_waits: None,
             disk,
@@ -176,7 +182,7 @@ impl Writer {
     /// Adds the request to the batch. `Some`: it was refused, and the log is unchanged.
     fn accept(&mut self, request: Request) -> Result<Option<io::Error>, Failure> {
         let bounds = Bounds {
-            segment_size_bytes: self.config.segment_size_bytes,
+            segment_size_bytes: self.segment_size_bytes_max,
             next_index: self.next_index,
             purged_index: self.carried.purged.as_ref().map(|(purged, _)| *purged),
         };
@@ -228,6 +234,14 @@ impl Writer {
 
     /// Returns the record's offset in the segment.
     fn push(&mut self, kind: RecordKind, place: (u64, u64), payload: &[u8]) -> Result<u32, Failure> {
+        // On a small disk, segments grow until the largest entry fits.
+        let size_bytes = &mut self.config.segment_size_bytes;
+        while *size_bytes < self.segment_size_bytes_max
+            && payload.len() as u64 > entry_payload_bytes_max(*size_bytes)
+        {
+            *size_bytes = self.segment_size_bytes_max.min(2 * *size_bytes);
+        }
+
         let needed = record::size_bytes(payload.len()) + record::HEADER_SIZE_BYTES as u64;
         if self.room_bytes() < needed {
             self.flush()?;
@@ -265,7 +279,9 @@ impl Writer {
 
     /// One write, one sync, then the index and the callbacks.
     fn flush(&mut self) -> Result<(), Failure> {
+        assert!(self.failure.is_none(), "nothing is written after a failure");
         if self.batch.bytes.is_empty() {
+            assert!(self.batch.changes.is_empty(), "each change of the index has a record");
             self.run_dones();
             return Ok(());
         }
@@ -285,6 +301,7 @@ impl Writer {
             self.sync_active()?; // data of the previous batch
             self.run_dones();
         }
+        assert!(self.lock.is_some(), "only the holder of the directory's lock writes");
         let room = self.room_bytes();
         let Some(active) = &mut self.active else { return Ok(()) };
         let size_bytes = self.batch.bytes.len() as u64;
@@ -347,6 +364,7 @@ impl Writer {
     }
 
     fn publish(&mut self, size_bytes: u64) {
+        assert!(self.batch.bytes.is_empty(), "the index has only entries that are on disk");
         let mut index = self.published.index.write();
         for change in self.batch.changes.drain(..) {
             match change {
@@ -372,6 +390,9 @@ impl Writer {
     }
 
     fn run_dones(&mut self) {
+        let is_on_disk = self.batch.bytes.is_empty() && self.vote_waits.is_none();
+        assert!(is_on_disk || planted::is(Bug::AcknowledgeBeforeSync), "a callback runs after its write");
+
         self.leave_queue();
         for (done, refused) in self.batch.dones.drain(..) {
             done(refused.map_or(Ok(()), Err));

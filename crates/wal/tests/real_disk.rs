@@ -165,3 +165,24 @@ fn large_batches_get_no_zeros_ahead_and_purged_files_still_go() {
     assert_eq!(recovered.damage, Damage::None);
     assert!(wal.read(60..61, u64::MAX).unwrap() == [large(60)]);
 }
+
+#[test]
+fn the_log_tells_which_entries_fit_into_a_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let (wal, _) = reopen(&directory);
+    let (done, answer) = waiting();
+    wal.append((1..=1000).map(entry).collect(), done);
+    answer.recv().unwrap().unwrap();
+
+    let size_bytes = wal.size_bytes();
+    assert!((300_000..400_000).contains(&size_bytes), "{size_bytes}");
+    assert_eq!(wal.first_within(size_bytes), None);
+    assert_eq!(wal.first_within(0), Some(1000));
+    let middle = wal.first_within(size_bytes / 2).unwrap();
+    assert!(middle.abs_diff(500) < 5, "{middle}");
+
+    let (done, answer) = waiting();
+    wal.purge(middle, Bytes::new(), done);
+    answer.recv().unwrap().unwrap();
+    assert!(wal.size_bytes().abs_diff(size_bytes / 2) < 1000);
+}

@@ -6,7 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::{Active, Failure, TERMINATOR_SIZE_BYTES, Writer};
-use crate::disk::write_full;
+use crate::api::Config;
+use crate::disk::{Disk, write_full};
 use crate::index::Segment;
 use crate::planted::{self, Bug};
 use crate::record::{self, RecordKind, Seed};
@@ -21,10 +22,22 @@ const FILL_AHEAD_BYTES_MAX: u64 = 8 << 20;
 const FILL_AHEAD_BYTES_MIN: u64 = 1 << 20;
 /// From this size on, a batch would cost a slice of zeros and its sync.
 const LARGE_BATCH_SIZE_BYTES: u64 = FILL_SLICE_BYTES_MAX / 2;
+/// The log frees only whole segments, and keeps spare ones. So a segment takes a small part of the disk.
+const SEGMENTS_PER_DISK_MIN: u64 = 64;
+const SMALL_SEGMENT_SIZE_BYTES: u64 = 2 << 20;
+
+/// The configured size, or less on a small disk. A power of two, so that spare files of earlier runs fit.
+pub(super) fn segment_size_bytes(disk: &dyn Disk, config: &Config) -> u64 {
+    let share_bytes = disk.capacity_bytes(&config.dir).unwrap_or(u64::MAX) / SEGMENTS_PER_DISK_MIN;
+    share_bytes.next_power_of_two().max(SMALL_SEGMENT_SIZE_BYTES).min(config.segment_size_bytes)
+}
 
 impl Writer {
     /// Continues in a new file; the batch must be empty.
     pub(crate) fn begin_segment(&mut self) -> Result<(), Failure> {
+        assert!(self.failure.is_none(), "nothing is written after a failure");
+        assert!(self.batch.bytes.is_empty(), "a batch lies in one segment");
+
         let sequence = self.next_sequence;
         let (previous_sequence, previous_end_bytes) =
             self.active.as_ref().map_or((0, 0), |active| (active.sequence, active.position));
