@@ -3,11 +3,16 @@
 //! Invariants: the result has no gaps. A revision without its records is an error. Every revision has changes, except
 //! that a restored backup may lack some up to the revision at which it was restored (`KeySpace::restored`). The store
 //! decides which records a call reads from the state file; reading them does not need the store
-//! (`StoredHistory::read`), so apply can continue. A long revision in memory can be read in slices (`LongRevision`).
+//! (`StoredHistory::read`), so apply can continue. A long revision can be read in parts (history/reader.rs).
 //! Not here: the watches.
+
+mod reader;
+
+pub use reader::RevisionReader;
 
 use crate::events::{Event, EventBatch, EventKind, EventsBound};
 use crate::keys::{KeyRange, KeyValue, Revision};
+use crate::recent::CHANGES_AT_ONCE_MAX;
 use crate::record;
 use crate::reply::EventsError;
 use crate::rows::{Records, RecordsError, ScanBound, Scanned, noted};
@@ -21,8 +26,6 @@ use std::sync::Arc;
 const SCAN: ScanBound = ScanBound { rows_max: 512, size_bytes_max: 1024 * 1024 };
 /// Records examined in one call, including those outside of the range.
 const LOOKED_AT_MAX: usize = 16_384;
-/// A revision with more changes is long.
-const CHANGES_AT_ONCE_MAX: usize = 4_096;
 /// Up to this number of keys, and of records per key, the index names the records. Otherwise the file is searched.
 const NAMED_KEYS_MAX: usize = 16;
 const NAMED_PER_KEY_MAX: usize = 1_024;
@@ -52,6 +55,8 @@ pub struct StoredHistory {
     bound: EventsBound,
     /// The range's records up to `end`; `None`: the file is searched.
     named: Option<Vec<Revision>>,
+    /// Whether the part may end before a long revision.
+    ends_early: bool,
 }
 
 /// A revision in memory that has too many changes for one call, between two slices.
@@ -74,7 +79,7 @@ impl KeySpace {
     pub(crate) fn long_revision(&self, revisions: &Range<i64>) -> Option<LongRevision> {
         let main = revisions.start.max(FIRST_CHANGED);
         let is_here = (self.in_memory_from()..revisions.end.min(self.revision + 1)).contains(&main);
-        let is_long = is_here && self.recent.has_more_than(self.recent.place_of(main), CHANGES_AT_ONCE_MAX);
+        let is_long = is_here && self.recent.is_long(self.recent.place_of(main));
         is_long.then(|| LongRevision { next: Revision::new(main, 0), events: Vec::new() })
     }
 
@@ -111,7 +116,15 @@ impl KeySpace {
         if from < in_memory_from {
             self.check_history(from_revision)?;
             let (range, restored) = (KeyRange::all(), self.restored);
-            let stored = StoredHistory { range, from, end: in_memory_from, restored, bound, named: None };
+            let stored = StoredHistory {
+                range,
+                from,
+                end: in_memory_from,
+                restored,
+                bound,
+                named: None,
+                ends_early: false,
+            };
             from = stored.search(records, &mut told)?;
         }
         if from >= in_memory_from {
@@ -138,7 +151,7 @@ impl KeySpace {
         let mut end = end.min(in_memory_from);
         let named = self.named(range, from, &mut end);
         let (range, restored) = (range.clone(), self.restored);
-        Ok(History::Stored(StoredHistory { range, from, end, restored, bound, named }))
+        Ok(History::Stored(StoredHistory { range, from, end, restored, bound, named, ends_early: true }))
     }
 
     /// Events from this revision on are in memory.
@@ -166,10 +179,11 @@ impl KeySpace {
         let begin = place;
         let mut next = revisions.start;
         while next < end && !told.is_full() && place - begin < LOOKED_AT_MAX {
-            if place > begin && self.recent.has_more_than(place, CHANGES_AT_ONCE_MAX) {
+            if place > begin && self.recent.is_long(place) {
                 break;
             }
             let Some(mut batch) = self.recent.batch(&mut place)? else { break };
+            assert_eq!(batch.revision, next, "history has no gaps");
             next = batch.revision + 1;
             batch.events.retain(|event| range.contains(&event.kv.key));
             told.push(batch);
@@ -300,6 +314,10 @@ impl StoredHistory {
                     if next == self.end || told.is_full() || looked_at >= LOOKED_AT_MAX {
                         return Ok(next);
                     }
+                }
+                // A long revision is left to the next call, so that the caller can read it in parts.
+                if open.events.len() > CHANGES_AT_ONCE_MAX && open.revision > self.from && self.ends_early {
+                    return Ok(open.revision);
                 }
                 after = revision;
                 looked_at += 1;

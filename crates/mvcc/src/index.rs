@@ -30,7 +30,7 @@ use std::iter::Peekable;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// What the quota counts for a key in addition to its bytes, and for each older state. Both are more than the index
-/// needs; members of all releases count the same.
+/// needs.
 const KEY_MEMORY_BYTES: u64 = 128;
 const STATE_MEMORY_BYTES: u64 = 48;
 /// A compaction examines so many keys in the time in which it removes one state and its record.
@@ -199,10 +199,22 @@ impl Default for Index {
 }
 
 impl Index {
-    /// What the quota counts.
+    /// What the quota counts if no key is deleted.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let Counts { keys, keys_size_bytes, states } = self.counts;
         keys * KEY_MEMORY_BYTES + keys_size_bytes + (states - keys) * STATE_MEMORY_BYTES
+    }
+
+    /// Like `memory_bytes`, but a deleted key counts as an older state and its bytes. A compaction keeps the deletions
+    /// at its own revision, and must make room all the same.
+    pub(crate) fn memory_bytes_with(&self, live_keys: usize) -> u64 {
+        let deleted_keys = self.counts.keys - live_keys as u64;
+        self.memory_bytes() - deleted_keys * (KEY_MEMORY_BYTES - STATE_MEMORY_BYTES)
+    }
+
+    /// Deleted ones included.
+    pub(crate) fn keys(&self) -> u64 {
+        self.counts.keys
     }
 
     pub(crate) fn states(&self) -> u64 {

@@ -103,7 +103,10 @@ impl Leases {
 
     /// Removes a lease that has no keys any more. Returns whether it existed.
     pub(crate) fn remove(&mut self, id: i64) -> bool {
-        self.leases.remove(&id).inspect(|lease| debug_assert!(lease.keys.is_empty())).is_some()
+        self.leases
+            .remove(&id)
+            .inspect(|lease| assert!(lease.keys.is_empty(), "no key outlives its lease"))
+            .is_some()
     }
 
     /// Assigns the key to lease `id` (0: to none).
@@ -123,7 +126,8 @@ impl Leases {
             let key = Bytes::copy_from_slice(key);
             self.keys_size_bytes += key.len() as u64;
             lease.keys.insert(key.clone());
-            self.of_key.insert(key, id);
+            let other = self.of_key.insert(key, id);
+            assert!(other.is_none(), "a key belongs to at most one lease");
         }
     }
 }

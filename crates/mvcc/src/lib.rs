@@ -68,11 +68,15 @@ pub use command::{
 pub use encoding::DecodeError;
 pub use events::{Event, EventBatch, EventKind, EventsBound};
 pub use hash::HashCursor;
+#[doc(hidden)]
+pub use history::RevisionReader;
 pub use history::{History, HistoryPart, LongHistory, LongRevision, StoredHistory};
 pub use keys::{KeyRange, KeyValue, Revision};
 pub use log_version::{LOG_VERSION, LOG_VERSION_FIRST};
 pub use measure::{Measuring, ReadSize};
 pub use pieces::{Piece, RangeCursor};
+#[doc(hidden)]
+pub use recent::PackedRows;
 pub use record::verify as verify_record;
 pub use reply::{
     AlarmMember, Applied, ApplyError, AuthError, DeleteRangeReply, EventsError, HashKv, LeaseGrantReply,

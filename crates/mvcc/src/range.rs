@@ -163,7 +163,7 @@ impl KeySpace {
         let Some(bytes) = self.recent.read(state.revision) else {
             return Ok(AnswerRow::Stored(state.revision));
         };
-        Ok(AnswerRow::Known(shown(record::decode(state.revision, bytes)?, keys_only)))
+        Ok(AnswerRow::Known(shown(record::decode(state.revision, &bytes)?, keys_only)))
     }
 }
 

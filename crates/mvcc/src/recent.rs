@@ -3,60 +3,38 @@
 //! Invariants: records are in ascending order, and no revision between the first and the last is missing. A record
 //! stays at least until the flusher has reported it as written. Above the limits the oldest records are removed, even
 //! if a reader needs them. Each record is given to the flusher once, in order. Records are verified whenever they are
-//! read.
+//! read. Each of the first `CHANGES_AT_ONCE_MAX + 1` records of a revision begins a run (recent/run.rs).
 //! Not here: rows other than records (unflushed.rs), older history (history.rs), when to flush.
 
-use crate::events::{Event, EventBatch, EventKind};
+mod run;
+
+pub use run::PackedRows;
+pub(crate) use run::Run;
+
+use crate::events::{Event, EventBatch};
 use crate::keys::Revision;
-use crate::record;
 use crate::rows::{RecordsError, Row};
 use bytes::Bytes;
-use std::cmp::Ordering;
 use std::collections::VecDeque;
 
-/// Memory per record in addition to its bytes: the entry here and the allocator's overhead.
-const RECORD_OVERHEAD_BYTES: usize = 112;
+/// A revision with more changes is long.
+pub(crate) const CHANGES_AT_ONCE_MAX: usize = 4_096;
 /// Room for more records than this is given back after a large write.
 const CAPACITY_KEPT: usize = 1 << 17;
 
 pub(crate) struct Recent {
-    records: VecDeque<Recorded>,
+    records: VecDeque<Run>,
     /// Number of `records`, from the front, that are in the state file.
     flushed: usize,
     /// Number of `records`, from the front, that were given to the flusher.
     taken: usize,
+    /// Records of the next run that were given to the flusher.
+    taken_of_next: usize,
     /// Of all records, including overhead.
     memory_bytes: usize,
     unflushed_size_bytes: usize,
     memory_bytes_max: usize,
     revisions_max: usize,
-}
-
-/// A record with its revision and that of the record it replaced, without padding.
-struct Recorded {
-    main: i64,
-    /// 0: it replaced no record, or one of the same revision.
-    replaced_main: i64,
-    sub: u32,
-    replaced_sub: u32,
-    bytes: Bytes,
-}
-
-impl Recorded {
-    fn revision(&self) -> Revision {
-        Revision::new(self.main, i64::from(self.sub))
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.bytes.len() + RECORD_OVERHEAD_BYTES
-    }
-
-    fn event(&self) -> Result<Event, RecordsError> {
-        let record = record::decode(self.revision(), &self.bytes)?;
-        let kind = if record.is_delete { EventKind::Delete } else { EventKind::Put };
-        let replaced = Revision::new(self.replaced_main, i64::from(self.replaced_sub));
-        Ok(Event { kind, kv: record.kv, replaced: Some(replaced).filter(|replaced| replaced.main != 0) })
-    }
 }
 
 impl Recent {
@@ -65,6 +43,7 @@ impl Recent {
             records: VecDeque::new(),
             flushed: 0,
             taken: 0,
+            taken_of_next: 0,
             memory_bytes: 0,
             unflushed_size_bytes: 0,
             memory_bytes_max,
@@ -74,24 +53,31 @@ impl Recent {
 
     /// `replaced`: the record of an earlier revision that this one replaces.
     pub(crate) fn push(&mut self, revision: Revision, bytes: Bytes, replaced: Option<Revision>) {
-        debug_assert!(self.records.back().is_none_or(|last| last.revision() < revision));
-        let sub = |revision: Revision| {
-            u32::try_from(revision.sub).expect("one write changes fewer keys than memory has bytes")
-        };
-        let recorded = Recorded {
-            main: revision.main,
-            replaced_main: replaced.map_or(0, |replaced| replaced.main),
-            sub: sub(revision),
-            replaced_sub: replaced.map_or(0, sub),
-            bytes,
-        };
-        self.memory_bytes += recorded.memory_bytes();
-        self.unflushed_size_bytes += recorded.bytes.len();
-        self.records.push_back(recorded);
+        if let Some(last) = self.records.back().map(Run::last) {
+            let next = [Revision::new(last.main, last.sub + 1), Revision::new(last.main + 1, 0)];
+            assert!(next.contains(&revision), "record {revision} follows {last} without a gap");
+        }
+        let replaced = replaced.unwrap_or_default();
+        self.unflushed_size_bytes += bytes.len();
+
+        if revision.sub > CHANGES_AT_ONCE_MAX as i64
+            && let Some(last) = self.records.back_mut()
+        {
+            let before_bytes = last.memory_bytes();
+            if last.pack(&bytes, replaced) {
+                self.memory_bytes += last.memory_bytes() - before_bytes;
+                return;
+            }
+        }
+
+        let run = Run::new(revision, bytes, replaced);
+        self.memory_bytes += run.memory_bytes();
+        self.records.push_back(run);
     }
 
     /// Removes the oldest records above the limits.
     pub(crate) fn trim(&mut self) {
+        assert!(self.flushed <= self.taken, "only records that the flusher took can be written");
         while self.flushed > 0 && self.is_above_bounds() {
             let Some(oldest) = self.records.pop_front() else { return };
             self.memory_bytes -= oldest.memory_bytes();
@@ -112,22 +98,24 @@ impl Recent {
     }
 
     /// The bytes of a record, if it is here.
-    pub(crate) fn read(&self, revision: Revision) -> Option<&Bytes> {
-        let first = self.records.front().filter(|first| first.revision() <= revision)?;
+    pub(crate) fn read(&self, revision: Revision) -> Option<Bytes> {
+        let first = self.records.front().filter(|first| first.first() <= revision)?;
         // Every revision has at least one record, so the wanted one is at this index or a later one.
         let at_least = usize::try_from(revision.main - first.main).ok()?;
         let mut reach = 1;
-        while self.records.get(at_least + reach).is_some_and(|own| own.revision() <= revision) {
+        while self.records.get(at_least + reach).is_some_and(|own| own.first() <= revision) {
             reach *= 2;
         }
         let (mut start, mut end) = (at_least, self.records.len().min(at_least + reach));
         while start < end {
             let middle = start + (end - start) / 2;
             let own = self.records.get(middle)?;
-            match own.revision().cmp(&revision) {
-                Ordering::Equal => return Some(&own.bytes),
-                Ordering::Less => start = middle + 1,
-                Ordering::Greater => end = middle,
+            if own.last() < revision {
+                start = middle + 1;
+            } else if own.first() > revision {
+                end = middle;
+            } else {
+                return Some(own.record((revision.sub - own.first().sub) as usize));
             }
         }
         None
@@ -135,7 +123,7 @@ impl Recent {
 
     /// The oldest revision of which all records are here.
     pub(crate) fn first(&self) -> Option<i64> {
-        self.records.front().map(|first| first.main + i64::from(first.sub != 0))
+        self.records.front().map(|run| run.main + i64::from(run.first().sub != 0))
     }
 
     /// Index of the first record of this revision or a later one.
@@ -146,13 +134,21 @@ impl Recent {
     /// The changes of the revision that begins at `place`, which is advanced to the next revision.
     pub(crate) fn batch(&self, place: &mut usize) -> Result<Option<EventBatch>, RecordsError> {
         let Some(revision) = self.records.get(*place).map(|first| first.main) else { return Ok(None) };
-        let same = || self.records.range(*place..).take_while(|own| own.main == revision);
-        let mut events = Vec::with_capacity(same().count());
-        for recorded in same() {
-            events.push(recorded.event()?);
+        let runs = self.runs_at(*place);
+        let mut events = Vec::with_capacity(runs.clone().map(Run::len).sum());
+        for run in runs {
+            for event in run.events() {
+                events.push(event?);
+            }
+            *place += 1;
         }
-        *place += events.len();
         Ok(Some(EventBatch { revision, events }))
+    }
+
+    /// The runs from `place` to the end of their revision.
+    pub(crate) fn runs_at(&self, place: usize) -> impl Iterator<Item = &Run> + Clone {
+        let main = self.records.get(place).map(|first| first.main);
+        self.records.range(place..).take_while(move |own| Some(own.main) == main)
     }
 
     /// The changes from this one to the end of its revision; `None` if it is not here.
@@ -160,15 +156,16 @@ impl Recent {
         &self,
         first: Revision,
     ) -> Option<impl Iterator<Item = Result<Event, RecordsError>>> {
-        self.records.front().filter(|oldest| oldest.revision() <= first)?;
-        let rest = self.records.range(self.records.partition_point(|own| own.revision() < first)..);
-        Some(rest.take_while(move |own| own.main == first.main).map(Recorded::event))
+        self.records.front().filter(|oldest| oldest.first() <= first)?;
+        let rest = self.records.range(self.records.partition_point(|own| own.last() < first)..);
+        let runs = rest.take_while(move |own| own.main == first.main);
+        Some(runs.flat_map(move |run| run.positions_from(first).map(move |at| run.event(at))))
     }
 
-    /// Whether the revision that begins at `place` has more than `count` changes.
-    pub(crate) fn has_more_than(&self, place: usize, count: usize) -> bool {
+    /// Whether the revision that begins at `place` has more than `CHANGES_AT_ONCE_MAX` changes.
+    pub(crate) fn is_long(&self, place: usize) -> bool {
         let main = |place| self.records.get(place).map(|own| own.main);
-        main(place.saturating_add(count)).is_some_and(|later| Some(later) == main(place))
+        main(place + CHANGES_AT_ONCE_MAX).is_some_and(|later| Some(later) == main(place))
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -177,9 +174,11 @@ impl Recent {
 
     /// Records after `after` that are not in the state file, in ascending order.
     pub(crate) fn unflushed_after(&self, after: Revision) -> impl Iterator<Item = (Revision, Bytes)> {
-        let behind = self.records.partition_point(|own| own.revision() <= after);
+        let behind = self.records.partition_point(|own| own.last() <= after);
         let unflushed = self.records.range(behind.max(self.flushed)..);
-        unflushed.map(|own| (own.revision(), own.bytes.clone()))
+        let from = Revision::new(after.main, after.sub + 1);
+        unflushed
+            .flat_map(move |run| run.positions_from(from).map(move |at| (run.revision(at), run.record(at))))
     }
 
     pub(crate) fn unflushed_size_bytes(&self) -> usize {
@@ -188,10 +187,26 @@ impl Recent {
 
     /// At most `count_max` of the records up to revision `main` that were not given to the flusher yet.
     pub(crate) fn take(&mut self, main: i64, count_max: usize) -> Vec<Row> {
-        let fresh = self.records.range(self.taken..).take(count_max).take_while(|own| own.main <= main);
-        let rows: Vec<Row> = fresh.map(|own| Row::Record(own.revision(), own.bytes.clone())).collect();
-        self.taken += rows.len();
-        rows
+        self.take_packed(main, count_max).iter().flat_map(PackedRows::rows).collect()
+    }
+
+    pub(crate) fn take_packed(&mut self, main: i64, mut count_max: usize) -> Vec<PackedRows> {
+        let mut taken = Vec::new();
+        while count_max > 0
+            && let Some(run) = self.records.get(self.taken).filter(|run| run.main <= main)
+        {
+            let start = self.taken_of_next;
+            let count = count_max.min(run.len() - start);
+            taken.push(PackedRows { run: run.clone(), positions: start..start + count });
+
+            count_max -= count;
+            self.taken_of_next += count;
+            if self.taken_of_next == run.len() {
+                self.taken += 1;
+                self.taken_of_next = 0;
+            }
+        }
+        taken
     }
 
     /// The state file has the records up to `upto`. Records that were never given to the flusher are not counted,
@@ -199,11 +214,17 @@ impl Recent {
     pub(crate) fn flushed(&mut self, upto: Revision) {
         while self.flushed < self.taken
             && let Some(own) = self.records.get(self.flushed)
-            && own.revision() <= upto
+            && own.last() <= upto
         {
-            self.unflushed_size_bytes -= own.bytes.len();
+            self.unflushed_size_bytes -= own.size_bytes();
             self.flushed += 1;
         }
+        let is_all_flushed = self.flushed == self.records.len();
+        assert_eq!(
+            is_all_flushed,
+            self.unflushed_size_bytes == 0,
+            "each record is counted until it is written"
+        );
         self.trim();
     }
 }
@@ -247,7 +268,7 @@ mod tests {
 
     #[test]
     fn the_bound_counts_what_records_take_in_memory() {
-        let mut recent = Recent::new(2 * (3 + RECORD_OVERHEAD_BYTES), MANY);
+        let mut recent = Recent::new(2 * (3 + run::RUN_OVERHEAD_BYTES), MANY);
         (2..6).for_each(|main| push(&mut recent, main, 0));
         recent.take(99, MANY);
         recent.flushed(Revision::new(5, 0));
@@ -274,7 +295,7 @@ mod tests {
             }
             recent.take(99, MANY);
             recent.flushed(Revision::new(99, 0));
-            let all: Vec<Revision> = recent.records.iter().map(Recorded::revision).collect();
+            let all: Vec<Revision> = recent.records.iter().map(Run::first).collect();
             for _ in 0..gone {
                 recent.memory_bytes_max = recent.memory_bytes - 1;
                 recent.trim();
@@ -290,6 +311,37 @@ mod tests {
                 assert_eq!(text(&recent, main, 0), None);
             }
         }
+    }
+
+    #[test]
+    fn packed_deletions_take_little_memory_and_read_back_as_written() {
+        use crate::record::{PutState, encode_delete, encode_put};
+
+        let mut recent = Recent::new(0, MANY);
+        let mut written = Vec::new();
+        for sub in 0..50_000 {
+            let revision = Revision::new(3, sub);
+            let key = format!("/registry/events/{}", sub * 7 % 1234).into_bytes();
+            let record = match sub % 1000 {
+                0 => encode_put(revision, &key, b"v", PutState { create_revision: 2, version: 2, lease: 0 }),
+                _ => encode_delete(revision, &key),
+            };
+            recent.push(revision, record.bytes.clone(), Some(Revision::new(2, sub)));
+            written.push((revision, record.bytes));
+        }
+        assert!(recent.memory_bytes() < 50 * written.len());
+
+        assert!(written.iter().all(|(revision, bytes)| recent.read(*revision).as_ref() == Some(bytes)));
+        assert!(recent.unflushed_after(written[5050].0).eq(written[5051..].iter().cloned()));
+        let replaced = recent.events_from(written[5050].0).unwrap().map(|event| event.unwrap().replaced);
+        assert!(replaced.eq((5050..50_000).map(|sub| Some(Revision::new(2, sub)))));
+
+        for portion in written.chunks(77) {
+            let rows = portion.iter().map(|(revision, bytes)| Row::Record(*revision, bytes.clone()));
+            assert!(rows.eq(recent.take(3, 77)));
+            recent.flushed(portion.last().unwrap().0);
+        }
+        assert_eq!((recent.memory_bytes(), recent.unflushed_size_bytes()), (0, 0));
     }
 
     #[test]

@@ -47,6 +47,19 @@ pub(crate) fn encode_delete(revision: Revision, key: &[u8]) -> Encoded {
     encode(KIND_DELETE, revision, key, &[], PutState { create_revision: 0, version: 0, lease: 0 })
 }
 
+/// The key and the checksum, if this record is a deletion. It is not verified.
+pub(crate) fn deletion(bytes: &[u8]) -> Option<(&[u8], u32)> {
+    let (header, key) = bytes.split_first_chunk::<HEADER_SIZE_BYTES>()?;
+    (field(header, 5) == [KIND_DELETE]).then(|| (key, u32::from_le_bytes(field(header, 0))))
+}
+
+/// The inverse of `deletion`.
+pub(crate) fn restore_deletion(revision: Revision, key: &[u8], checksum: u32) -> Bytes {
+    let mut bytes = Vec::from(encode_delete(revision, key).bytes);
+    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
+    bytes.into()
+}
+
 fn encode(kind: u8, revision: Revision, key: &[u8], value: &[u8], state: PutState) -> Encoded {
     let mut out = Vec::with_capacity(HEADER_SIZE_BYTES + key.len() + value.len());
     out.extend_from_slice(&[0; 4]);

@@ -193,7 +193,7 @@ fn read_records(
         }
         previous = revision;
         read_record(revision, bytes.as_ref(), leases, &mut batch)?;
-        if batch.len() >= Batch::size_after(sent) {
+        if batch.is_full_after(sent) {
             sent += batch.len();
             send(std::mem::take(&mut batch));
         }

@@ -121,6 +121,7 @@ impl KeySpace {
 
     fn record_change(&mut self, revision: Revision, bytes: Bytes, replaced: Option<State>) {
         let replaced = replaced.map(|state| state.revision).filter(|before| before.main < revision.main);
+        assert!(revision.main > self.revision, "no reader sees a change before its commit");
         self.recent.push(revision, bytes, replaced);
         self.open += 1;
     }
@@ -136,6 +137,7 @@ impl KeySpace {
         self.revision += std::mem::take(&mut self.ended);
         (self.committed_keys, self.committed_hash) = (self.live_keys, self.live_hash);
         self.recent.trim();
+        assert!(self.live_keys as u64 <= self.index.keys(), "the index has every live key");
     }
 
     /// Whether a key's latest state exists on every member. States removed by a logical compaction may still be in this
@@ -147,7 +149,7 @@ impl KeySpace {
     /// The verified record of a revision in the index.
     pub(crate) fn record(&self, records: &dyn Records, revision: Revision) -> Result<Record, RecordsError> {
         match self.recent.read(revision) {
-            Some(bytes) => record::decode(revision, bytes),
+            Some(bytes) => record::decode(revision, &bytes),
             None => match records.read(revision)? {
                 Some(bytes) => noted(records, record::decode(revision, &bytes)),
                 // The caller knows whether the record should exist.

@@ -20,13 +20,13 @@ use crate::auth::{Auth, RoleView, UserView};
 use crate::authorize::{Operation, authorize};
 use crate::command::*;
 use crate::events::{Event, EventBatch, EventsBound};
-use crate::history::{History, LongHistory, LongRevision};
+use crate::history::{History, LongHistory, LongRevision, RevisionReader};
 use crate::keys::{KeyRange, KeyValue, Revision};
 use crate::leases::Leases;
 use crate::log_version::{LOG_VERSION, LOG_VERSION_FIRST};
 use crate::meta::MetaRow;
 use crate::pieces::{Piece, RangeCursor};
-use crate::recent::Recent;
+use crate::recent::{PackedRows, Recent};
 use crate::reply::*;
 use crate::rows::{Records, RecordsError, Row};
 use crate::space::KeySpace;
@@ -133,6 +133,15 @@ impl Store {
         self.space.recent.take(self.space.revision, count_max)
     }
 
+    /// Like `take_records`, without the memory for all rows at once.
+    #[doc(hidden)]
+    pub fn take_packed_records(&mut self, count_max: usize) -> Vec<PackedRows> {
+        if self.is_broken {
+            return Vec::new();
+        }
+        self.space.recent.take_packed(self.space.revision, count_max)
+    }
+
     /// Records up to `upto` are committed: from now on they can be read from `Records`.
     pub fn flushed(&mut self, upto: Revision) {
         self.space.recent.flushed(upto);
@@ -231,6 +240,12 @@ impl Store {
         self.space.read_long(range, long, self.slice())
     }
 
+    /// A reader for the first of these revisions, if it is long and in memory.
+    #[doc(hidden)]
+    pub fn revision_reader(&self, range: &KeyRange, revisions: &Range<i64>) -> Option<RevisionReader> {
+        self.space.revision_reader(range, revisions)
+    }
+
     /// `events` needs no records from the state file from this revision on.
     pub fn history_in_memory_from(&self) -> i64 {
         self.space.in_memory_from()
@@ -267,12 +282,19 @@ impl Store {
 
     /// About the memory of the index and of the leases. It counts against the quota, in addition to the records.
     pub fn overhead_bytes(&self) -> u64 {
-        self.space.index.memory_bytes() + self.leases.memory_bytes()
+        self.space.index.memory_bytes_with(self.space.live_keys) + self.leases.memory_bytes()
     }
 
     /// About the memory of this store: `overhead_bytes` and the newest records.
     pub fn memory_bytes(&self) -> u64 {
         self.overhead_bytes() + self.space.recent.memory_bytes() as u64
+    }
+
+    /// Whether most keys of the index are deletions that only a compaction at a future revision can remove.
+    #[doc(hidden)]
+    pub fn needs_revision_to_shrink(&self) -> bool {
+        let space = &self.space;
+        space.compaction.finished == space.revision && space.index.keys() > 2 * space.live_keys as u64
     }
 
     /// Size of records that wait for the flusher.

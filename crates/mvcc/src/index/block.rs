@@ -135,6 +135,7 @@ impl Block {
 
     /// Adds the latest state of the key at the place. A new key must not be added if `has_long_history`.
     pub(super) fn push(&mut self, place: &Place, key: &[u8], state: State, checksum: u32) {
+        debug_assert!(place.is_found || !self.has_long_history(), "a long history has a block of its own");
         let (position, len) = (place.position, self.len());
         let at = match (place.is_found, position < len) {
             (true, _) => self.history(position).end,

@@ -10,6 +10,7 @@ use super::{Counts, Index, State};
 const BATCH_SIZE_MIN: usize = 1 << 16;
 /// Such a batch takes about 150 MB.
 const BATCH_SIZE_MAX: usize = 1 << 20;
+const USUAL_KEY_SIZE_BYTES: usize = 80;
 
 /// Records that are not in the index yet, in the order of revisions.
 #[derive(Default)]
@@ -31,6 +32,11 @@ impl Batch {
     /// of a batch go into each block.
     pub(crate) fn size_after(before: usize) -> usize {
         (before / 4).clamp(BATCH_SIZE_MIN, BATCH_SIZE_MAX)
+    }
+
+    /// Long keys fill a batch sooner.
+    pub(crate) fn is_full_after(&self, before: usize) -> bool {
+        self.len().max(self.keys.len() / USUAL_KEY_SIZE_BYTES) >= Batch::size_after(before)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -95,6 +95,7 @@ impl KeySpace {
             let sizes = &mut self.sizes;
             let known = pass.garbage.len();
             pass.next_key = self.index.compact(pass.revision, &next_key, work_max.max(1), |state| {
+                assert!(state.revision.main <= pass.revision, "a compaction keeps all later records");
                 sizes.dropped(state);
                 pass.garbage.insert(state.revision);
             });
@@ -105,6 +106,7 @@ impl KeySpace {
             self.delete_some(&mut pass, work_max.max(1));
             pass.deletes = !pass.garbage.is_empty();
         }
+        assert!(pass.revision <= self.compaction.scheduled, "only unreachable records are removed");
         let ends = pass.next_key.is_none() && pass.garbage.is_empty();
         match ends {
             true => self.compaction.finished = pass.revision,

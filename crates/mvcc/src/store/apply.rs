@@ -9,6 +9,7 @@ use super::Store;
 use super::execute::Progress;
 use crate::authorize::Operation;
 use crate::command::Proposal;
+use crate::planted::{self, Bug};
 use crate::reply::{Applied, ApplyError};
 use crate::rows::Records;
 use crate::work::{Answers, Slice};
@@ -66,6 +67,14 @@ impl Store {
         let result = result.transpose();
         self.is_applying = result.is_none();
         let mut result = result?;
+        let is_refused = result.as_ref().is_err_and(|error| !matches!(error, ApplyError::Records(_)));
+        if is_refused && !planted::is(Bug::RefusedByReadInPart) {
+            assert_eq!(
+                self.space.working_revision(),
+                self.space.revision,
+                "a refused command changes no key"
+            );
+        }
         if answers.too_long && result.is_ok() {
             result = Err(ApplyError::AnswerTooLong);
         }

@@ -250,7 +250,8 @@ impl Store {
             keys.push(key.to_vec());
         }
         for key in keys {
-            self.space.delete(&key);
+            let existed = self.space.delete(&key);
+            assert!(existed, "a deletion counts only live keys");
             self.leases.attach(&key, 0);
             deletion.deleted += 1;
         }

@@ -144,3 +144,29 @@ fn the_quota_counts_the_index_and_the_leases_until_they_are_gone() {
     });
     assert!(refused.is_some_and(|id| id > 300), "{refused:?}");
 }
+
+#[test]
+fn a_reader_tells_a_long_revision_from_memory_or_from_the_disk() {
+    let (mut store, mut disk) = filled();
+    store.apply(&disk, 1, &proposal(Command::Put(Put { key: "a".into(), ..Put::default() })));
+    store.apply(&disk, 1, &proposal(Command::LeaseRevoke(LeaseRevoke { id: 7 })));
+    store.apply(&disk, 1, &proposal(Command::Put(Put { key: "z".into(), ..Put::default() })));
+    let range = KeyRange::From("k1".into());
+    let bound = EventsBound { revisions_max: 100, size_bytes_max: usize::MAX };
+    let whole = store.events(&disk, 4, bound).unwrap().remove(0);
+
+    let in_memory = store.revision_reader(&range, &(4..9)).unwrap();
+    flush(&mut store, &mut disk);
+    let Ok(History::Stored(before)) = store.history(&range, 3..9, bound) else { panic!("it is flushed") };
+    assert!(before.revision_reader(&disk).unwrap().is_none());
+    assert_eq!(before.read(&disk).unwrap().next_revision, 4, "stops before the long one");
+    let Ok(History::Stored(stored)) = store.history(&range, 4..9, bound) else { panic!("it is flushed") };
+
+    for mut reader in [in_memory, stored.revision_reader(&disk).unwrap().unwrap()] {
+        let mut events = Vec::new();
+        while !reader.is_done() {
+            events.extend(reader.read(&disk).unwrap());
+        }
+        assert!(events.iter().map(|event| &event.kv).eq(whole.matching(&range).map(|event| &event.kv)));
+    }
+}
