@@ -98,7 +98,7 @@ pub struct Config {
     /// Keys per step of a compaction, and the pause between two steps.
     pub compact_keys_max: usize,
     pub compact_pause: Duration,
-    /// Log entries kept however large the log is.
+    /// Log entries kept however large the log is, if the disk has room.
     pub log_entries_min: u64,
     /// How the state file is read in search of damage.
     pub scrub: ScrubPace,

@@ -5,7 +5,7 @@
 //! index, behind which the log may be cut. When the file has everything, the thread sleeps until a change is applied.
 //! Physical compaction runs here too, in slices that hold the lock for a fraction of a millisecond, and so does the
 //! scrubber (scrub.rs), without the lock.
-//! Invariant: a failed commit stops the member; it is never retried.
+//! Invariant: a failed commit stops the member; it is never retried. So nothing is written while the disk is full.
 //! Not here: starting and waking it (flusher/handle.rs), compaction (flusher/compaction.rs), checkpoints of the index
 //! (flusher/checkpoint.rs), defragmentation (flusher/defragment.rs).
 
@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::Duration;
 
-use mvcc::{Revision, Row};
+use mvcc::{PackedRows, Revision, Row};
 use supervise::panic_text;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::environment::Latency;
@@ -30,6 +30,7 @@ use crate::fatal::{Fatal, FatalReason};
 use crate::planted::{self, Bug};
 use crate::raft_types::next_index;
 use crate::scrub::{ScrubPace, Scrubber};
+use crate::space::FileSystem;
 use crate::state::State;
 use crate::state_file::{Position, StateFile, compress};
 use handle::Message;
@@ -42,6 +43,12 @@ pub(crate) use handle::{Flusher, FlusherHandle, channel};
 
 /// Records that are taken from the state, or released in it, under one lock.
 const PORTION_ROWS_MAX: usize = 16_384;
+/// Runs of up to 129 records that are unpacked at a time.
+const PORTION_RUNS_MAX: usize = 128;
+/// Slices of a compaction that share a transaction while a defragmentation waits for it.
+const HURRIED_SLICES_MAX: usize = 64;
+/// Between two looks at a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Settings of the background work.
 pub(crate) struct Pace {
@@ -75,6 +82,9 @@ struct Worker {
     /// The last finished compaction, and the start time of the current one.
     compacted: i64,
     compaction_began: Option<Instant>,
+    /// Callers that wait for a durable flush.
+    waiters: Vec<oneshot::Sender<()>>,
+    is_disk_full: bool,
     /// For the planted bug `LayerEmptiedEarly`.
     held: Option<Taken>,
 }
@@ -95,7 +105,12 @@ enum Wait {
 }
 
 /// Rows to be written, and the log position that they belong to.
-type Taken = (Vec<Row>, Position, Arc<StateFile>);
+struct Taken {
+    records: Vec<PackedRows>,
+    other_rows: Vec<Row>,
+    position: Position,
+    file: Arc<StateFile>,
+}
 
 impl Worker {
     fn new(
@@ -124,6 +139,8 @@ impl Worker {
             pace,
             compacted,
             compaction_began: None,
+            waiters: Vec::new(),
+            is_disk_full: false,
             held: None,
         }
     }
@@ -169,7 +186,7 @@ impl Worker {
     /// How long the thread waits for the next message.
     fn wait(&self) -> Wait {
         let pause = self.pause();
-        if self.compacting || !self.is_clean || self.slice_pauses().next().is_some() {
+        if self.is_disk_full || self.compacting || !self.is_clean || self.slice_pauses().next().is_some() {
             return Wait::For(pause);
         }
         // Set before the position is compared: a change that is applied after the comparison then wakes the thread.
@@ -190,6 +207,10 @@ impl Worker {
 
     /// Time until the next periodic flush, or the next slice of other work.
     fn pause(&self) -> Duration {
+        if self.is_disk_full {
+            return FULL_DISK_PAUSE;
+        }
+
         let until_flush = self.flush_at.saturating_duration_since(Instant::now());
         let compacts = self.compacting && self.may_compact();
         let others = compacts.then_some(self.pace.compact_pause).into_iter().chain(self.slice_pauses());
@@ -212,7 +233,8 @@ impl Worker {
     }
 
     fn work(&mut self, message: Option<Message>) -> bool {
-        let mut answer = None;
+        let disk = self.file_system();
+        self.is_disk_full = disk.is_some_and(FileSystem::is_full);
         match message {
             Some(Message::Nudge) => self.flush_at = Instant::now(),
             // Changes that follow soon go into the same transaction.
@@ -220,110 +242,142 @@ impl Worker {
                 self.flush_at = Instant::now() + self.pace.flush_interval;
             }
             Some(Message::Changed) => {}
-            Some(Message::Flush(sender)) => answer = Some(sender),
+            Some(Message::Flush(sender)) => self.waiters.push(sender),
             Some(Message::Defragment(waiter)) => self.request_defragmentation(waiter),
             Some(Message::Stop { flush }) => {
-                if flush && !self.fatal.is_set() {
+                if flush && !self.is_disk_full && !self.fatal.is_set() {
                     self.flush(true);
                 }
                 return false;
             }
             None => {}
         }
+        if self.is_disk_full {
+            self.waiters.retain(|waiter| !waiter.is_closed());
+            // A copy gives up, and so makes room.
+            return !self.fatal.is_set() && (!self.defragmenter.is_copying() || self.defragment());
+        }
         if self.fatal.is_set() || !self.checkpoint() {
             return false;
         }
-        let deleted = self.may_compact() && self.compact();
-        if answer.is_some() || deleted || Instant::now() >= self.flush_at {
+
+        let is_awaited = !self.waiters.is_empty();
+        let deleted = self.may_compact() && self.compact_slices();
+        if is_awaited || deleted || Instant::now() >= self.flush_at {
             // Deletions change many pages. The log, which may be on the same disk, waits less for small portions.
-            let durable = answer.is_some() || deleted || self.durable_at.elapsed() >= self.pace.sync_interval;
+            let durable = is_awaited || deleted || self.durable_at.elapsed() >= self.pace.sync_interval;
             if !self.flush(durable) {
                 return false;
             }
             self.flush_at = Instant::now() + self.pace.flush_interval;
             // Only if no caller waits for this thread.
-            if answer.is_none() {
+            if !is_awaited {
                 let file = self.state.with_core(|core| core.file.clone());
                 self.scrubber.step(&file, &self.state.damage, &self.handle.counters.scrub);
             }
         }
-        if let Some(answer) = answer {
-            let _ = answer.send(());
+        for waiter in self.waiters.drain(..) {
+            let _ = waiter.send(());
+        }
+        if let Some(disk) = disk {
+            self.defragment_if_short(disk);
         }
         self.defragment()
+    }
+
+    fn file_system(&self) -> Option<FileSystem> {
+        self.state.with_core(|core| core.file.clone()).file_system()
+    }
+
+    /// Like `compact`. Clients give a defragmentation a few seconds, so the compaction before it saves most of its
+    /// pauses and syncs.
+    fn compact_slices(&mut self) -> bool {
+        let mut deleted = self.compact();
+        for _ in 1..HURRIED_SLICES_MAX {
+            if !self.compacting || !self.defragmenter.is_awaited() || Instant::now() >= self.flush_at {
+                break;
+            }
+            deleted = self.compact();
+        }
+        deleted
     }
 
     /// Returns `false` if the member must stop.
     fn flush(&mut self, durable: bool) -> bool {
         self.handle.nudged.store(false, Ordering::Relaxed);
-        let (rows, position, file) = self.take();
-        let (rows, position, file) = match planted::is(Bug::LayerEmptiedEarly) {
-            true => match self.held.replace(self.emptied_early(rows, position, file)) {
-                Some(held) => held,
-                None => return true,
-            },
-            false => (rows, position, file),
-        };
+        let mut taken = self.take();
+        if planted::is(Bug::LayerEmptiedEarly) {
+            self.release(&taken.records, &taken.file);
+            let Some(held) = self.held.replace(taken) else { return true };
+            taken = held;
+        }
+
+        let Taken { records, other_rows, position, file } = taken;
+        let count = row_count(&records) + other_rows.len();
         let moved = self.written.as_ref() != Some(&position);
-        let worth_it = !rows.is_empty() || (durable && (moved || !self.durable_written));
+        let worth_it = count > 0 || (durable && (moved || !self.durable_written));
         self.is_clean = true;
         if !worth_it {
             return true;
         }
+
         let started = Instant::now();
         let _write = self.handle.counters.progress.begin();
-        let compressed = self.pace.compresses.then(|| compress(&rows));
-        if let Err(error) = file.write(compressed.as_ref().unwrap_or(&rows), &position, durable) {
+        let portions = records.chunks(PORTION_RUNS_MAX).map(|runs| {
+            let rows: Vec<Row> = runs.iter().flat_map(PackedRows::rows).collect();
+            self.defragmenter.flushed(&rows);
+            if self.pace.compresses { compress(&rows) } else { rows }
+        });
+        if let Err(error) = file.write_portions(portions.chain([other_rows]), &position, durable) {
             self.fatal.set(FatalReason::StateFile(chain(&error)));
             return false;
         }
-        self.defragmenter.flushed(&rows);
-        self.count(durable, started.elapsed(), rows.len());
-        self.committed(&rows, position, &file, durable);
+
+        self.count(durable, started.elapsed(), count);
+        self.release(&records, &file);
+        self.committed(position, &file, durable);
         true
     }
 
     /// Takes the records in portions, because Raft's thread waits for the lock, and the other rows with the last one.
     fn take(&self) -> Taken {
-        let (mut rows, mut file) = (Vec::new(), self.state.with_core(|core| core.file.clone()));
+        let mut records = Vec::new();
+        let mut file = self.state.with_core(|core| core.file.clone());
         loop {
-            let (portion, position, current) = self.state.change(|core| {
-                let mut portion = core.store.take_records(PORTION_ROWS_MAX);
-                let is_last = portion.len() < PORTION_ROWS_MAX;
-                if is_last {
-                    portion.append(&mut core.store.take_rows());
-                }
-                (portion, is_last.then(|| core.position.clone()), core.file.clone())
+            let (portion, rest, current) = self.state.change(|core| {
+                let portion = core.store.take_packed_records(PORTION_ROWS_MAX);
+                let is_last = row_count(&portion) < PORTION_ROWS_MAX;
+                let rest = is_last.then(|| (core.store.take_rows(), core.position.clone()));
+                (portion, rest, core.file.clone())
             });
             if !Arc::ptr_eq(&file, &current) {
                 // A snapshot has replaced the state to which the earlier portions belong.
-                (rows, file) = (Vec::new(), current);
+                records.clear();
+                file = current;
             }
-            rows.extend(portion);
-            if let Some(position) = position {
-                return (rows, position, file);
+
+            records.extend(portion);
+            if let Some((other_rows, position)) = rest {
+                debug_assert!(last_record(&other_rows).is_none(), "the portions have all records");
+                return Taken { records, other_rows, position, file };
             }
         }
     }
 
-    /// For the planted bug.
-    fn emptied_early(&self, rows: Vec<Row>, position: Position, file: Arc<StateFile>) -> Taken {
-        if let Some(last) = last_record(&rows) {
-            self.state.change(|core| core.store.flushed(last));
-        }
-        (rows, position, file)
-    }
-
-    fn committed(&mut self, rows: &[Row], position: Position, file: &Arc<StateFile>, durable: bool) {
-        let next = next_index(position.applied.as_ref());
-        // A snapshot may have replaced the file meanwhile; then these rows and this index are obsolete.
-        for last in rows.chunks(PORTION_ROWS_MAX).filter_map(last_record) {
+    /// Lets the state drop records that `file` has, unless a snapshot has replaced both meanwhile.
+    fn release(&self, records: &[PackedRows], file: &Arc<StateFile>) {
+        for newest in records.chunks(PORTION_ROWS_MAX).filter_map(<[_]>::last) {
             self.state.change(|core| {
                 if Arc::ptr_eq(&core.file, file) {
-                    core.store.flushed(last);
+                    core.store.flushed(newest.last());
                 }
             });
         }
+    }
+
+    fn committed(&mut self, position: Position, file: &Arc<StateFile>, durable: bool) {
+        let next = next_index(position.applied.as_ref());
+        // A snapshot may have replaced the file meanwhile; then this index is obsolete.
         if !self.state.with_core(|core| Arc::ptr_eq(&core.file, file)) {
             self.written = None;
             return;
@@ -344,6 +398,10 @@ impl Worker {
             counters.durable_commit.observe(took);
         }
     }
+}
+
+fn row_count(records: &[PackedRows]) -> usize {
+    records.iter().map(|packed| packed.rows().len()).sum()
 }
 
 pub(crate) fn last_record(rows: &[Row]) -> Option<Revision> {

@@ -165,7 +165,30 @@ impl Handle {
         revisions: Range<i64>,
         bound: EventsBound,
     ) -> Result<HistoryPart, EventsError> {
+        self.history_in_parts(range, revisions, bound).await?.whole().await
+    }
+
+    /// Like `history`, without the memory for all events of a long revision.
+    #[doc(hidden)]
+    pub async fn history_in_parts(
+        &self,
+        range: &KeyRange,
+        revisions: Range<i64>,
+        bound: EventsBound,
+    ) -> Result<crate::HistoryRead, EventsError> {
         self.parts.storage.state.history(range, revisions, bound).await
+    }
+
+    /// The last measurement of the member's disk.
+    #[doc(hidden)]
+    pub fn disk_space(&self) -> crate::DiskSpace {
+        self.parts.storage.space.last()
+    }
+
+    /// Changes with each measurement: soon after entries were applied, and at least every second.
+    #[doc(hidden)]
+    pub fn disk_space_watch(&self) -> watch::Receiver<crate::DiskSpace> {
+        self.parts.storage.space.watch()
     }
 
     /// Changes when events up to a new revision are readable, and after a snapshot was installed.
@@ -327,7 +350,14 @@ impl Handle {
 
     /// Like `flush`, and returns when the state file has given its free space back. The member goes on serving.
     pub async fn defragment(&self) -> Result<(), crate::DefragmentError> {
-        self.parts.storage.flusher.defragment().await
+        let storage = &self.parts.storage;
+        if storage.space.last().is_full() {
+            return Err(crate::DefragmentError::Failed("the disk is full".to_owned()));
+        }
+
+        storage.flusher.defragment().await?;
+        storage.space.wait_for_room().await;
+        Ok(())
     }
 
     pub(crate) fn state_file(&self) -> Arc<StateFile> {

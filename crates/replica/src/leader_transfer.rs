@@ -72,7 +72,7 @@ pub(crate) async fn best_successor(cluster: &Cluster) -> Option<u64> {
 
 /// All voters except unreachable ones, sorted by the length of their logs. A newly elected leader has heard from no
 /// member yet.
-fn successors(cluster: &Cluster) -> Vec<u64> {
+pub(crate) fn successors(cluster: &Cluster) -> Vec<u64> {
     let receiver = cluster.raft.metrics();
     let metrics = receiver.borrow_watched();
     let timeout = cluster.election_timeout();

@@ -58,6 +58,8 @@ mod recovered_log;
 mod scrub;
 mod slow_apply;
 mod snapshot;
+mod space;
+mod space_monitor;
 mod stall;
 mod start;
 mod start_error;
@@ -93,9 +95,13 @@ pub use peers::{DiscoverError, Discovered, LinkError, discover};
 pub use proposer::{Prepared, ProposeError};
 pub use read_index::ReadError;
 pub use scrub::ScrubPace;
+#[doc(hidden)]
+pub use space::DiskSpace;
 pub use start::{reopen_peer_ports, start};
 pub use start_error::{Inconsistent, StartError};
 pub use state::RestoreError;
+#[doc(hidden)]
+pub use state::{HistoryRead, LongRevision};
 pub use state_file::StateFileError;
 /// Bounds of `Metrics::wal.fsync_buckets`, in seconds.
 pub use wal::{FSYNC_BUCKETS_S, PollBackoff};

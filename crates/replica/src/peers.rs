@@ -213,6 +213,12 @@ impl Peers {
         })?;
         Ok(codec::from_bytes(&response.into_inner().payload, "answer")?)
     }
+
+    /// Whether the member would accept a stream of entries from this one.
+    pub(crate) async fn takes_entries(&self, id: u64, node: &Node) -> bool {
+        let Ok(link) = self.link(id, node) else { return false };
+        matches!(tokio::time::timeout(self.answer_timeout, link.ticket(Content::Entries)).await, Ok(Ok(_)))
+    }
 }
 
 impl Link {

@@ -16,6 +16,7 @@ use crate::codec;
 use crate::forward::Forwarder;
 use crate::planted::{self, Bug};
 use crate::raft_types::{Payload, RefusalReceiver, write_responder};
+use crate::space::Claim;
 use crate::storage::Storage;
 use crate::waiters::{Outcome, Waiters};
 
@@ -60,6 +61,7 @@ pub(crate) struct Proposer {
 pub struct Prepared {
     id: u64,
     payload: Bytes,
+    claim: Option<Claim>,
 }
 
 /// A proposal on its way into this member's own log.
@@ -122,7 +124,12 @@ impl Proposer {
         if self.waiters.waiting() >= waiting_max || !is_exempt && self.storage.is_overloaded() {
             return Err(ProposeError::TooManyRequests);
         }
-        Ok(Prepared { id, payload: bytes.into() })
+
+        let mut claim = None;
+        if proposal.command.needs_space() {
+            claim = Some(self.storage.space.claim(bytes.len() as u64).ok_or(ProposeError::TooManyRequests)?);
+        }
+        Ok(Prepared { id, payload: bytes.into(), claim })
     }
 
     /// Refuses a command that a member might not know.
@@ -138,10 +145,11 @@ impl Proposer {
     /// Call this right after `prepare`.
     pub(crate) async fn propose_prepared(
         &self,
-        Prepared { id, payload }: Prepared,
+        Prepared { id, payload, claim }: Prepared,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let result = self.propose_encoded(id, payload, deadline).await;
+        drop(claim);
         if result.is_err() {
             self.waiters.failed.fetch_add(1, Ordering::Relaxed);
         }

@@ -4,6 +4,8 @@
 //!
 //! A follower that gets a snapshot needs the entries behind it. They stay until it has caught up or is given up;
 //! otherwise it would get one snapshot after another on a slow link.
+//!
+//! Limits in bytes come before both rules. They follow the quota and the free space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +22,40 @@ use crate::raft_types::next_index;
 use crate::storage::Storage;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// If the log is larger, only `Config::log_entries_min` entries are kept, whatever followers need.
 const LOG_SIZE_BYTES_MAX: u64 = 4 << 30;
+/// With less, a follower that lags for a moment would need a snapshot.
+const LOG_SIZE_BYTES_MIN: u64 = 4 << 20;
+/// A smaller quota does not make the log smaller.
+const QUOTA_BYTES_MIN: u64 = 64 << 20;
+
+/// How much of the log is kept.
+struct SizeLimits {
+    usual_bytes: u64,
+    /// For `Config::log_entries_min` entries.
+    catch_up_bytes: u64,
+    /// For the receiver of a snapshot.
+    retained_bytes: u64,
+}
+
+impl SizeLimits {
+    fn of(cluster: &Cluster, storage: &Storage) -> SizeLimits {
+        let space = storage.space.last();
+        let without_log_bytes =
+            space.free_bytes.unwrap_or(u64::MAX).saturating_add(storage.log.wal().size_bytes());
+        let room_bytes = without_log_bytes.saturating_sub(space.needed_bytes);
+
+        // A follower that lags by more than the quota is served faster by a snapshot.
+        let quota_bytes = match cluster.config.limits.quota_bytes {
+            0 => u64::MAX,
+            bytes => bytes.max(QUOTA_BYTES_MIN),
+        };
+        SizeLimits {
+            usual_bytes: quota_bytes.min(room_bytes / 4).clamp(LOG_SIZE_BYTES_MIN, LOG_SIZE_BYTES_MAX),
+            catch_up_bytes: room_bytes / 4,
+            retained_bytes: (room_bytes / 2).clamp(LOG_SIZE_BYTES_MIN, LOG_SIZE_BYTES_MAX),
+        }
+    }
+}
 
 pub(crate) async fn run(
     cluster: Arc<Cluster>,
@@ -29,34 +63,20 @@ pub(crate) async fn run(
     counters: Arc<Counters>,
     shutdown: CancellationToken,
 ) {
+    let mut measurements = storage.space.watch();
     loop {
         tokio::select! {
+            biased;
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(INTERVAL) => {}
+            // Large values fill a small disk within the interval.
+            _ = measurements.changed() => {}
         }
-        let segments = storage.log.wal().metrics().segments;
-        let log_size_bytes = segments.saturating_mul(cluster.config.wal_segment_size_bytes);
-        let all = cluster.config.snapshot_count.max(1);
-        let few = all.min(cluster.config.log_entries_min.max(1));
-        // Purges when `step` entries can go, not for every entry.
-        let (keep, step) = match log_size_bytes > LOG_SIZE_BYTES_MAX {
-            true => (few, few / 10),
-            false if is_alone(&cluster.raft) => (few, all / 10),
-            false => (all, all / 10),
-        };
-        let purged_next = next_index(storage.log.purged().as_ref());
-        let mut wanted = storage.state.durable_next().saturating_sub(keep);
-        if let Some(needed) =
-            first_needed(&cluster, &storage).filter(|_| log_size_bytes <= LOG_SIZE_BYTES_MAX)
-        {
-            wanted = wanted.min(needed);
-        }
-        if planted::is(Bug::PurgeAheadOfState) {
-            wanted = storage.state.applied_next().saturating_sub(1);
-        }
-        if wanted <= purged_next + step {
-            continue;
-        }
+
+        let needed = first_needed(&cluster, &storage).unwrap_or(u64::MAX);
+        let by_size = first_kept_by_size(&cluster, &storage, needed).await;
+        let Some(wanted) = by_size.max(first_kept_by_count(&cluster, &storage, needed)) else { continue };
+
         if !advance_snapshot(&cluster.raft, wanted - 1).await {
             continue;
         }
@@ -66,7 +86,46 @@ pub(crate) async fn run(
         counters.log_purges.fetch_add(1, Ordering::Relaxed);
         // etcd's text, here and below; its tools and tests expect it.
         tracing::info!("compact-index" = wanted - 1, "compacted Raft logs");
+        tokio::time::sleep(if by_size.is_some() { INTERVAL / 10 } else { INTERVAL }).await;
     }
+}
+
+/// `None`: too few entries can go.
+fn first_kept_by_count(cluster: &Cluster, storage: &Storage, needed: u64) -> Option<u64> {
+    let all = cluster.config.snapshot_count.max(1);
+    let keep = if is_alone(&cluster.raft) { all.min(cluster.config.log_entries_min.max(1)) } else { all };
+
+    let mut first = storage.state.durable_next().saturating_sub(keep).min(needed);
+    if planted::is(Bug::PurgeAheadOfState) {
+        first = storage.state.applied_next().saturating_sub(1);
+    }
+    (first > next_index(storage.log.purged().as_ref()) + all / 10).then_some(first)
+}
+
+/// `None`: less than an eighth of the log can go.
+async fn first_kept_by_size(cluster: &Cluster, storage: &Storage, needed: u64) -> Option<u64> {
+    let limits = SizeLimits::of(cluster, storage);
+    let wal = storage.log.wal();
+    if wal.size_bytes() <= limits.usual_bytes {
+        return None;
+    }
+
+    let applied = storage.state.applied_next().saturating_sub(1);
+    let within = |size_bytes| wal.first_within(size_bytes).unwrap_or(0);
+    let catch_up = applied.saturating_sub(cluster.config.log_entries_min).max(within(limits.catch_up_bytes));
+    let retained = needed.max(within(limits.retained_bytes));
+    let first = within(limits.usual_bytes).min(catch_up).min(retained);
+    if first <= within(wal.size_bytes() / 8 * 7) {
+        return None;
+    }
+
+    if first >= storage.state.durable_next() {
+        // If this fails, less is purged.
+        let _flushed = tokio::time::timeout(INTERVAL, storage.flusher.flush()).await;
+    }
+
+    let first = first.min(storage.state.durable_next().saturating_sub(1));
+    (first > next_index(storage.log.purged().as_ref())).then_some(first)
 }
 
 /// Then no follower can need old entries.

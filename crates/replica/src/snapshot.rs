@@ -18,6 +18,7 @@ use wal::Disk;
 use crate::codec::{self, CodecError};
 use crate::planted::{self, Bug};
 use crate::raft_types::Vote;
+use crate::space::FileSystem;
 use crate::state::{self, RestoreError};
 use crate::state_file::{NewStateFile, Position, StateFile, StateFileError, StateView, compress};
 
@@ -59,6 +60,8 @@ pub(crate) enum SnapshotError {
     Version(u8),
     #[error("the other side is gone")]
     Gone,
+    #[error("the disk has no room for the snapshot")]
+    NoRoom,
 }
 
 /// An outgoing snapshot, frame by frame. Creating a frame reads the file and so blocks.
@@ -248,6 +251,11 @@ impl Import {
     }
 
     pub(crate) fn take(&mut self, frame: Bytes) -> Result<(), SnapshotError> {
+        let disk = FileSystem::of(&*self.disk, self.path.parent().unwrap_or(&self.path));
+        if disk.is_some_and(|disk| disk.free_bytes < disk.left_by_copy_bytes()) {
+            return Err(SnapshotError::NoRoom);
+        }
+
         let (kind, mut body) = opened(frame)?;
         let Some(partial) = &mut self.partial else {
             if kind != FRAME_HEADER {

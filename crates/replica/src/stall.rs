@@ -1,4 +1,4 @@
-//! Moves the leadership away from a member whose disk has stopped.
+//! Moves the leadership away from a member whose disk has stopped, or is almost full.
 //!
 //! A leader does not need its own disk while two followers have theirs, but what waits for that disk fills its memory,
 //! and then it refuses all writes.
@@ -10,9 +10,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
-use crate::leader_transfer::{best_successor, transfer};
+use crate::leader_transfer::{best_successor, successors, transfer};
 use crate::planted::{self, Bug};
-use crate::raft::wait_until;
+use crate::raft::{node_of, wait_until};
 use crate::raft_types::next_index;
 use crate::storage::Storage;
 
@@ -34,6 +34,18 @@ async fn watch(cluster: &Cluster, storage: &Storage) -> Option<()> {
         })
         .await?;
         sleep(timeout / 4).await;
+        if storage.space.last().is_critical()
+            && cluster.leads()
+            && let Some(to) = successor_with_room(cluster).await
+        {
+            tracing::warn!(
+                to = format!("{to:x}"),
+                "the leader's disk is almost full, transferring leadership"
+            );
+            transfer(cluster, to, timeout).await;
+            sleep(timeout).await;
+            continue;
+        }
         if storage.log.stalled_for() <= timeout && !storage.is_state_file_stalled() {
             continue;
         }
@@ -45,6 +57,19 @@ async fn watch(cluster: &Cluster, storage: &Storage) -> Option<()> {
             sleep(TRANSFER_PAUSE * timeout).await;
         }
     }
+}
+
+/// `None` unless a majority has room: a new leader that cannot commit would not even serve reads.
+async fn successor_with_room(cluster: &Cluster) -> Option<u64> {
+    let mut with_room = Vec::new();
+    for id in successors(cluster) {
+        if cluster.peers.takes_entries(id, &node_of(&cluster.raft, id)?).await {
+            with_room.push(id);
+        }
+    }
+
+    let voters = cluster.raft.metrics().borrow_watched().membership_config.voter_ids().count();
+    with_room.first().copied().filter(|_| with_room.len() > voters / 2)
 }
 
 /// Whether the member `id` has entries on its disk that this one could not write.

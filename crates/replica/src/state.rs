@@ -4,7 +4,10 @@
 //! state file and position always match. No task awaits while it holds the lock.
 //! Not here: openraft's traits (state_machine.rs), writing rows to disk (flusher.rs), long reads (state/reads.rs).
 
+mod history;
 mod reads;
+
+pub use history::{HistoryRead, LongRevision};
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -34,6 +34,7 @@ use self::rows::{
 use crate::codec::CodecError;
 use crate::environment::{Pages, exists};
 use crate::planted::{self, Bug};
+use crate::space::FileSystem;
 
 mod compression;
 mod new_file;
@@ -136,12 +137,24 @@ impl StateFile {
         position: &Position,
         durable: bool,
     ) -> Result<(), StateFileError> {
+        self.write_portions([rows], position, durable)
+    }
+
+    /// Like `write`, in one transaction, for rows that are made while they are written.
+    pub(crate) fn write_portions(
+        &self,
+        portions: impl IntoIterator<Item = impl AsRef<[Row]>>,
+        position: &Position,
+        durable: bool,
+    ) -> Result<(), StateFileError> {
         let durable = durable && !planted::is(Bug::NeverDurable);
         if planted::is(Bug::PositionAlone) {
             self.commit(durable, |transaction| write_position(transaction, position))?;
         }
         self.commit(durable, |transaction| {
-            write_rows(transaction, rows)?;
+            for rows in portions {
+                write_rows(transaction, rows.as_ref())?;
+            }
             write_position(transaction, position)
         })
     }
@@ -255,6 +268,10 @@ impl StateFile {
             }
         }
         Ok((None, size_bytes))
+    }
+
+    pub(crate) fn file_system(&self) -> Option<FileSystem> {
+        FileSystem::of(&*self.disk, &self.path)
     }
 
     pub(crate) fn size_on_disk_bytes(&self) -> u64 {

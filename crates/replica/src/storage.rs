@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::flusher::FlusherHandle;
 use crate::log_store::LogStore;
+use crate::space::Space;
 use crate::state::State;
 
 /// One transaction of the state file can have hundreds of megabytes.
@@ -19,6 +20,7 @@ pub(crate) struct Storage {
     pub log: LogStore,
     pub state: Arc<State>,
     pub flusher: FlusherHandle,
+    pub space: Arc<Space>,
     /// Most committed entries that may wait for apply.
     apply_lag_max: u64,
     request_timeout: Duration,
@@ -27,7 +29,7 @@ pub(crate) struct Storage {
 impl Storage {
     pub(crate) fn new(config: &Config, log: LogStore, state: Arc<State>, flusher: FlusherHandle) -> Storage {
         let (apply_lag_max, request_timeout) = (config.proposals_max as u64, config.request_timeout);
-        Storage { log, state, flusher, apply_lag_max, request_timeout }
+        Storage { log, state, flusher, space: Arc::default(), apply_lag_max, request_timeout }
     }
 
     /// Of the log or the state, whichever is higher.
@@ -36,11 +38,15 @@ impl Storage {
         logged.max(self.state.applied_next().saturating_sub(1))
     }
 
-    /// Apply lags too far behind commit, or the disk behind the writes.
+    /// Apply lags too far behind commit, or the disk behind the writes, or it has no room for them.
     pub(crate) fn is_overloaded(&self) -> bool {
         let committed = self.log.committed().map_or(0, |id| id.index + 1);
         let lag = committed.saturating_sub(self.state.applied_next());
+        let space = self.space.last();
         lag > self.apply_lag_max
+            || space.is_full()
+            // An only member takes deletions for as long as it can.
+            || (space.is_critical() && self.log.has_peers())
             || self.log.unwritten_size_bytes() > UNWRITTEN_SIZE_BYTES_MAX
             || self.state.with_core(|core| core.store.unflushed_size_bytes()) > UNFLUSHED_SIZE_BYTES_MAX
     }

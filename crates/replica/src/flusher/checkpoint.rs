@@ -105,6 +105,10 @@ impl Worker {
     }
 
     fn write_slice(&mut self, mut new: NewCheckpoint, began: Instant) -> io::Result<bool> {
+        if self.file_system().is_some_and(|disk| disk.free_bytes < disk.reserve_bytes()) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
         let work_max = self.pace.compact_keys_max.saturating_mul(KEYS_PER_COMPACTED_KEY);
         let (slice, state_file) =
             self.state.change(|core| (core.store.checkpoint_slice(work_max), core.file.clone()));

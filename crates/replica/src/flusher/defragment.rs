@@ -1,5 +1,6 @@
 //! Gives the free space of the state file back while the member serves: copies its rows to a new file in slices, and
-//! replaces it. This happens on request, and after a compaction that leaves a quarter of the most that it has held.
+//! replaces it. This happens on request, after a compaction that leaves a quarter of the most that it has held, and
+//! when the disk runs short while most of the file is free.
 //!
 //! Invariants:
 //! - Compaction waits for the copy. So the old file only gets new records at its end, where the copy finds them.
@@ -24,6 +25,7 @@ use crate::config::Config;
 use crate::environment::remove;
 use crate::fatal::FatalReason;
 use crate::planted::{self, Bug};
+use crate::space::{FileSystem, STATE_FILE_FACTOR};
 use crate::state_file::{NewStateFile, StateFile, StateFileError, compress};
 
 /// Between two slices; it leaves the disk to the log.
@@ -68,11 +70,11 @@ pub(crate) struct Defragmenter {
     /// See `Config::defragment_size_bytes_min`.
     size_bytes_min: u64,
     slice_size_bytes: usize,
-    /// Every copy leaves this much of the disk free, for the log.
-    reserve_bytes: u64,
     rest_until: Instant,
     /// The most that the records in this file have taken, uncompressed.
     largest_bytes: u64,
+    /// The size of the file after the last copy, or after its failure.
+    settled_bytes: u64,
     /// A copy begins when the compaction at this revision has finished.
     due_after: Option<i64>,
     /// They wait for the next copy: the current one may hold what a later compaction deletes.
@@ -128,10 +130,10 @@ impl Defragmenter {
             cache_size_bytes: config.state_cache_size_bytes,
             size_bytes_min: config.defragment_size_bytes_min(),
             slice_size_bytes: config.snapshot_chunk_size_bytes,
-            reserve_bytes: config.wal_segment_size_bytes,
             rest_until: Instant::now(),
             // The history of the file is unknown. Plain records fill about half of it.
             largest_bytes: file.size_on_disk_bytes() / 2,
+            settled_bytes: 0,
             due_after: None,
             waiters: Vec::new(),
             current_waiters: Vec::new(),
@@ -143,6 +145,11 @@ impl Defragmenter {
 
     pub(super) fn is_copying(&self) -> bool {
         self.copy.is_some()
+    }
+
+    /// Whether a client waits for a copy that has not begun.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.waiters.is_empty()
     }
 
     /// The time until there is something to do; `None`: not before the next change.
@@ -182,6 +189,11 @@ impl Defragmenter {
     }
 }
 
+/// A copy that nobody has asked for takes at most half of the room.
+fn left_by_unrequested_copy_bytes(disk: FileSystem) -> u64 {
+    disk.left_by_copy_bytes().max(disk.free_bytes / 2)
+}
+
 impl Worker {
     pub(super) fn request_defragmentation(&mut self, waiter: Waiter) {
         let scheduled = self.state.with_core(|core| core.store.compact_revision());
@@ -189,6 +201,25 @@ impl Worker {
         own.waiters.retain(|waiter| !waiter.is_closed());
         own.waiters.push(waiter);
         own.due_after = Some(scheduled);
+    }
+
+    /// The file also grows while a snapshot or a backup pins its pages. Without a copy, a nearly empty store could
+    /// refuse puts from then on.
+    pub(super) fn defragment_if_short(&mut self, disk: FileSystem) {
+        let overhead_bytes = self.state.with_core(|core| core.store.overhead_bytes());
+        if disk.free_bytes >= 2 * disk.reserve_bytes() + overhead_bytes || self.defragmenter.is_copying() {
+            return;
+        }
+
+        let records_bytes = self.state.with_core(|core| core.store.size_bytes_allocated());
+        let file_bytes = self.state.with_core(|core| core.file.clone()).size_on_disk_bytes();
+        let own = &mut self.defragmenter;
+        let is_worth_it =
+            file_bytes > own.settled_bytes.max(SHRINK_FACTOR * records_bytes) + disk.reserve_bytes() / 4;
+        let fits = STATE_FILE_FACTOR * records_bytes + left_by_unrequested_copy_bytes(disk) < disk.free_bytes;
+        if is_worth_it && fits {
+            own.due_after.get_or_insert(self.compacted);
+        }
     }
 
     /// Copies a slice, if there is one to copy. Returns `false` if the member must stop.
@@ -205,6 +236,7 @@ impl Worker {
         };
         let own = &mut self.defragmenter;
         own.remove_unfinished();
+        own.settled_bytes = self.state.with_core(|core| core.file.clone()).size_on_disk_bytes();
         match result {
             Ok(()) => own.largest_bytes = 0,
             Err(_) => own.rest_until = Instant::now() + REST_AFTER_FAILURE,
@@ -249,10 +281,11 @@ impl Worker {
             return Ok(None);
         }
         own.current_waiters = std::mem::take(&mut own.waiters);
-        // A copy that nobody has asked for takes at most half of the room.
-        let room = own.disk.free_bytes(own.path.parent().unwrap_or(&own.path));
-        let half = room.filter(|_| own.current_waiters.is_empty()).unwrap_or(0) / 2;
-        let free_bytes_min = own.reserve_bytes.max(half);
+        let free_bytes_min = match FileSystem::of(&*own.disk, own.path.parent().unwrap_or(&own.path)) {
+            Some(disk) if own.current_waiters.is_empty() => left_by_unrequested_copy_bytes(disk),
+            Some(disk) => disk.left_by_copy_bytes(),
+            None => 0,
+        };
         own.has_unfinished = true;
         let file = NewStateFile::create(&*own.disk, &own.path, own.cache_size_bytes)?;
         let source = self.state.with_core(|core| core.file.clone());

@@ -72,6 +72,9 @@ impl Service {
         if self.storage.is_disk_stalled() {
             return Err(Status::unavailable("the member's disk is stalled"));
         }
+        if self.storage.space.last().is_critical() {
+            return Err(Status::unavailable("the member's disk is almost full"));
+        }
         Ok(from)
     }
 

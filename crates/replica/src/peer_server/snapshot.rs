@@ -26,6 +26,7 @@ use crate::metrics::{Counters, InFlight};
 use crate::peers::retention::GIVE_UP_TIMEOUTS;
 use crate::raft_types::*;
 use crate::snapshot::{Import, SnapshotBody, SnapshotError};
+use crate::space::Space;
 use crate::state::RestoreError;
 use crate::voting::Voting;
 
@@ -69,6 +70,7 @@ pub(crate) struct SnapshotReceiver {
     pub counters: Arc<Counters>,
     pub fatal: Fatal,
     pub tasks: Tasks,
+    pub space: Arc<Space>,
     /// Locked while a state file is received.
     pub last: Arc<Mutex<Option<LastTransfer>>>,
 }
@@ -188,6 +190,9 @@ impl SnapshotReceiver {
         let _receiving = InFlight::begin(&self.counters.snapshots_being_received);
         // Counted as failed until everything has arrived, because every earlier return is a failure.
         peer.snapshot_receive_failures.fetch_add(1, Ordering::Relaxed);
+        if self.space.refuses_snapshots() {
+            return Err(stopped(SnapshotError::NoRoom));
+        }
         while !partial.import.is_complete() {
             taken(partial.frames);
             let Some(frame) = frames.next().await else { return Ok(End::Interrupted(partial)) };
@@ -200,9 +205,14 @@ impl SnapshotReceiver {
                         Err(error)
                     }
                 });
-            partial = written.await.map_err(stopped)?.map_err(stopped)?;
+            let written = written.await.map_err(stopped)?;
+            if matches!(written, Err(SnapshotError::NoRoom)) {
+                self.space.note_snapshot(false);
+            }
+            partial = written.map_err(stopped)?;
             partial.frames += 1;
         }
+        self.space.note_snapshot(true);
         let vote = self.install(partial.import).await?;
         self.counters.snapshots_received.fetch_add(1, Ordering::Relaxed);
         peer.snapshot_receive_failures.fetch_sub(1, Ordering::Relaxed);

@@ -64,6 +64,8 @@ impl Service {
         payloads: impl Stream<Item = Bytes> + Send + Unpin + 'static,
     ) -> impl Stream<Item = Result<Bytes, Status>> + Send + 'static {
         let (reached, reached_here) = watch::channel(None);
+        let space = self.storage.space.clone();
+        let payloads = payloads.take_while(move |_| std::future::ready(!space.last().is_critical()));
         let requests = requests(self, from, payloads, reached_here);
         // The leader learns nothing from an answer that repeats the one before, as after a request without entries.
         let mut last = None;

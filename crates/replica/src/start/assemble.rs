@@ -31,7 +31,7 @@ use crate::read_index::{ReadIndex, Rounds};
 use crate::start_error::StartError;
 use crate::storage::Storage;
 use crate::voting::Voting;
-use crate::{first_election, log_version, prober, purge, read_ahead, snapshot, stall, timers};
+use crate::{first_election, log_version, prober, purge, read_ahead, snapshot, space_monitor, stall, timers};
 
 fn raft_config(config: &Config) -> Result<Arc<openraft::Config>, StartError> {
     // At least 5; see `check`.
@@ -165,6 +165,7 @@ pub(super) async fn assemble(
         counters: counters.clone(),
         fatal: fatal.clone(),
         tasks: tasks.clone(),
+        space: storage.space.clone(),
         last: Arc::default(),
     });
     let (peer_ports, stopping) = (Mutex::new(shutdown.child_token()), Mutex::default());
@@ -257,8 +258,12 @@ fn start_tasks(parts: &Parts) {
     tasks.spawn("log version", log_version::run(cluster(), state(), proposer(), shutdown()));
     tasks.spawn("quarantine", quarantine.run(shutdown()));
     let environment = &parts.cluster.config.surroundings;
-    // A simulated disk has no cache.
+    // A simulated disk has no cache and no size.
     if environment.has_sockets() {
+        tasks.spawn(
+            "disk space",
+            space_monitor::run(environment.clone(), storage(), data_dir.wal(), shutdown()),
+        );
         tasks.spawn("read-ahead", read_ahead::run(environment.clone(), data_dir.state_file(), shutdown()));
     }
 }

@@ -4,17 +4,13 @@
 //! only while the disk is fast; the first slow read switches to other threads. Operations that must hold the lock while
 //! they read (apply, compares, previous values, history, checksums) have their records read ahead, so that the pages
 //! are in memory.
-//! Not here: which records these are (mvcc).
+//! Not here: which records these are (mvcc), history (history.rs).
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mvcc::{
-    EventsBound, EventsError, HashCursor, HashKv, History, HistoryPart, KeyRange, LongHistory, LongRevision,
-    Piece, RangeError, Records, RecordsError, Revision, ScanBound, Store, StoredHistory,
-};
+use mvcc::{HashCursor, HashKv, Piece, RangeError, Records, RecordsError, Revision, ScanBound, Store};
 use tokio::time::Instant;
 
 use super::{Core, State};
@@ -28,15 +24,6 @@ const RECORD_TIME_MAX: Duration = Duration::from_micros(200);
 const HASH_STEP: ScanBound = ScanBound { rows_max: 1024, size_bytes_max: 1024 * 1024 };
 /// Amount of history to read ahead.
 const HISTORY: ScanBound = ScanBound { rows_max: 1024, size_bytes_max: 1024 * 1024 };
-
-/// History as planned on the state.
-enum Decided {
-    Known(HistoryPart),
-    /// A long revision in memory, after a slice.
-    Unfinished(LongRevision),
-    /// To be read from this file, with its records at that moment.
-    Stored(StoredHistory, Arc<StateFile>, Result<PinnedRecords, RecordsError>),
-}
 
 impl State {
     /// Reports the duration of an operation that read a few records while it held the state.
@@ -116,47 +103,6 @@ impl State {
         let Some(records) = self.with_core(needed) else { return };
         let scanning = move || records.scan(Revision::new(from_revision, 0), HISTORY).is_ok();
         let _read = self.environment.blocking(scanning).await;
-    }
-
-    /// History of a range of keys in these revisions, as much as one call returns. Records on disk are read without the
-    /// state's lock, and a long revision in memory in slices.
-    pub(crate) async fn history(
-        &self,
-        range: &KeyRange,
-        revisions: Range<i64>,
-        bound: EventsBound,
-    ) -> Result<HistoryPart, EventsError> {
-        let decide = |core: &Core, begun: Option<LongRevision>| {
-            if let Some(long) = begun.or_else(|| core.store.long_revision(&revisions)) {
-                match core.store.read_long(range, long)? {
-                    LongHistory::Unfinished(long) => return Ok(Decided::Unfinished(long)),
-                    LongHistory::Known(part) => return Ok(Decided::Known(part)),
-                    LongHistory::Stored => {}
-                }
-            }
-            Ok::<_, EventsError>(match core.store.history(range, revisions.clone(), bound)? {
-                History::Known(part) => Decided::Known(part),
-                History::Stored(stored) => Decided::Stored(stored, core.file.clone(), core.file.pinned()),
-            })
-        };
-        let mut begun = None;
-        let (stored, file, records) = loop {
-            match self.with_core(|core| decide(core, begun.take()))? {
-                Decided::Known(part) => return Ok(part),
-                Decided::Stored(stored, file, records) => break (stored, file, records),
-                Decided::Unfinished(long) => begun = Some(long),
-            }
-            tokio::task::yield_now().await;
-        };
-        let read = match records {
-            Ok(records) => self.environment.blocking(move || stored.read(&records)).await,
-            Err(error) => Ok(Err(error)),
-        };
-        let read = read.unwrap_or_else(|panic| Err(RecordsError::Read(Arc::new(panic))));
-        read.map_err(|error| {
-            self.note_unreadable(&file, &error);
-            error.into()
-        })
     }
 
     /// A read that fails because the member is stopping is no damage.

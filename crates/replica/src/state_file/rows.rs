@@ -27,6 +27,8 @@ pub(super) const FORMAT_COMPRESSED: u8 = 2;
 /// Limit of rows inserted through one cursor. The cursor copies them into one growing buffer. A large buffer was
 /// returned to the kernel and zeroed again each time, which took a sixth of all CPU time under load.
 const APPEND_ROWS_MAX: usize = 128;
+/// Deleted records whose revisions differ by no more than this are removed in one scan.
+const NEAR_REVISIONS_MAX: u64 = 4;
 
 pub(super) fn create_tables(database: &Database) -> Result<(), redb::Error> {
     let existing = database.begin_read()?;
@@ -82,6 +84,13 @@ pub(super) fn write_rows(transaction: &redb::WriteTransaction, rows: &[Row]) -> 
             append_records(&mut records, chunk)?;
         }
         rest = behind;
+
+        if let Some(neighbours @ [_, _, ..]) = rest.chunk_by(are_near_deletions).next() {
+            remove_records(&mut records, neighbours)?;
+            rest = &rest[neighbours.len()..];
+            continue;
+        }
+
         let Some((row, behind)) = rest.split_first() else { break };
         rest = behind;
         match row {
@@ -101,6 +110,28 @@ pub(super) fn write_rows(transaction: &redb::WriteTransaction, rows: &[Row]) -> 
                 meta.remove(store_key(key).as_slice())?;
             }
         }
+    }
+    Ok(())
+}
+
+fn are_near_deletions(one: &Row, next: &Row) -> bool {
+    let (Row::DeleteRecord(one), Row::DeleteRecord(next)) = (one, next) else { return false };
+    one < next && next.main.abs_diff(one.main) <= NEAR_REVISIONS_MAX
+}
+
+/// Removes ascending records. redb then rewrites each page once, and not once for each of its records.
+fn remove_records(
+    records: &mut redb::Table<'_, u128, &'static [u8]>,
+    rows: &[Row],
+) -> Result<(), redb::Error> {
+    let keys = rows.iter().filter_map(|row| match row {
+        Row::DeleteRecord(revision) => Some(record_key(*revision)),
+        Row::Record(..) | Row::Meta(..) | Row::DeleteMeta(_) => None,
+    });
+    let keys: Vec<u128> = keys.collect();
+
+    if let (Some(&first), Some(&last)) = (keys.first(), keys.last()) {
+        records.retain_in(first..=last, |key, _| keys.binary_search(&key).is_err())?;
     }
     Ok(())
 }
