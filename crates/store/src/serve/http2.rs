@@ -15,6 +15,7 @@ mod authority;
 mod buffered;
 pub(crate) mod input;
 mod pings;
+mod received;
 mod stream;
 
 use std::{
@@ -38,6 +39,7 @@ use super::{Client, Encryption, Failure, Server};
 use crate::{config::Config, services::KvMethod};
 use buffered::Buffered;
 use pings::Pings;
+use received::{Collector, Received};
 use stream::{Chunk, Streams};
 
 /// The first bytes of a client. Source: RFC 9113, section 3.4.
@@ -79,6 +81,7 @@ where
         streams: Arc::new(Streams::new(server.clone(), client)),
         serve: Streams::serve,
         calls: FuturesUnordered::new(),
+        collectors: FuturesUnordered::new(),
     };
     let (mut stop, mut is_stopping) = (pin!(server.stop.cancelled()), false);
     let ended = loop {
@@ -105,8 +108,9 @@ struct Connection<S, F> {
     pings: Option<Pings>,
     streams: Arc<Streams>,
     /// `Streams::serve`. As a field it gives its future a name, so that `calls` needs no boxes.
-    serve: fn(Arc<Streams>, Request<RecvStream>, SendResponse<Chunk>) -> F,
+    serve: fn(Arc<Streams>, Request<Received>, SendResponse<Chunk>) -> F,
     calls: FuturesUnordered<F>,
+    collectors: FuturesUnordered<Collector>,
 }
 
 impl<S, F> Connection<S, F>
@@ -124,6 +128,7 @@ where
                 let Some((request, respond)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
                 self.start(request, respond);
             }
+            while let Poll::Ready(Some(())) = self.collectors.poll_next_unpin(context) {}
             let mut has_frames = self.refuse_pings();
             while let Poll::Ready(Some(())) = self.calls.poll_next_unpin(context) {
                 has_frames = true;
@@ -138,12 +143,16 @@ where
     }
 
     fn start(&mut self, request: Request<RecvStream>, respond: SendResponse<Chunk>) {
-        let is_frequent = KvMethod::of(request.uri().path()).is_some();
-        let serving = (self.serve)(self.streams.clone(), request, respond);
-        match is_frequent {
-            true => self.calls.push(serving),
-            false => self.streams.server.tasks.spawn_isolated("request", serving),
+        let streams = self.streams.clone();
+        if KvMethod::of(request.uri().path()).is_some() {
+            return self.calls.push((self.serve)(streams, request.map(Received::Direct), respond));
         }
+
+        let (head, body) = request.into_parts();
+        let (body, collector) = Received::collected(body);
+        self.collectors.push(collector);
+        let serving = (self.serve)(streams, Request::from_parts(head, body), respond);
+        self.streams.server.tasks.spawn_isolated("request", serving);
     }
 
     /// Whether the client has pinged too often. The connection then ends.

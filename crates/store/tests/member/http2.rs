@@ -217,3 +217,24 @@ async fn transactions_nest_64_levels_deep_over_grpc_and_the_gateway() {
     assert_eq!(member.get("a").await.unwrap().version, 8);
     member.stop().await;
 }
+
+#[tokio::test]
+async fn small_frames_that_wait_within_the_window_do_not_end_the_connection() {
+    let member = Member::start().await;
+    // A renewal of lease 1; the creation of a watch on `k`.
+    for (path, message) in [("Lease/LeaseKeepAlive", &b"\x08\x01"[..]), ("Watch/Watch", b"\x0a\x03\x0a\x01k")]
+    {
+        let mut client = Raw::connect(&member).await;
+        client.read(&[SETTINGS]).await;
+        client.write(SETTINGS, 1, 0, b"").await;
+        client.open(1, &format!("/etcdserverpb.{path}"), b"\x01\x01a").await;
+
+        // The client never widens its window, so the member soon stops reading the stream.
+        let message = framed(message);
+        let frame = [&[0, 0, message.len() as u8, DATA, 0, 0, 0, 0, 1], &message[..]].concat();
+        client.0.write_all(&frame.repeat(80_000)).await.unwrap();
+        client.write(PING, 0, 0, &[0; 8]).await;
+        assert_eq!(client.read(&[PING, RST_STREAM, GOAWAY]).await.0, PING, "{path}");
+    }
+    member.stop().await;
+}

@@ -6,22 +6,21 @@
 
 use std::{
     future::poll_fn,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    task::{Context, Poll, ready},
     time::SystemTime,
 };
 
 use bytes::{Buf, Bytes};
-use h2::{Reason, RecvStream, server::SendResponse};
+use h2::{Reason, server::SendResponse};
 use http::{Extensions, HeaderValue, Method, Request, Response, header};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use tonic::{Status, body::Body};
 
+use super::received::Received;
 use crate::{
     backlog::{Backlog, Share},
     serve::{Client, Server, is_grpc},
@@ -62,17 +61,13 @@ impl Streams {
         }
     }
 
-    pub(super) async fn serve(
-        self: Arc<Self>,
-        request: Request<RecvStream>,
-        mut respond: SendResponse<Chunk>,
-    ) {
+    pub(super) async fn serve(self: Arc<Self>, request: Request<Received>, mut respond: SendResponse<Chunk>) {
         let is_range_stream = request.uri().path() == RANGE_STREAM;
         let wants_no_body = request.method() == Method::HEAD;
         let mut response = tokio::select! {
             biased;
             _reset = poll_fn(|context| respond.poll_reset(context)) => return,
-            response = self.server.answer(request.map(Received), &self.client) => response,
+            response = self.server.answer(request, &self.client) => response,
         };
         if !is_grpc(response.headers()) {
             complete_as_hyper_does(&mut response, wants_no_body);
@@ -167,22 +162,5 @@ impl Buf for Chunk {
         // Clients ping while a long answer arrives, to size their windows.
         self.streams.answered.store(true, Relaxed);
         self.bytes.advance(size_bytes);
-    }
-}
-
-/// The body of a request. The client may send as much again as was taken from it.
-struct Received(RecvStream);
-
-impl http_body::Body for Received {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(bytes) = ready!(self.0.poll_data(context)?) else { return Poll::Ready(None) };
-        self.0.flow_control().release_capacity(bytes.len())?;
-        Poll::Ready(Some(Ok(Frame::data(bytes))))
     }
 }
