@@ -16,9 +16,9 @@ use std::{
     },
 };
 
-use mvcc::{EventBatch, EventsBound, EventsError, KeyRange};
+use mvcc::{Event, EventBatch, EventsBound, EventsError, KeyRange};
 use parking_lot::Mutex;
-use replica::{Environment, Handle};
+use replica::{Environment, Handle, HistoryRead, LongRevision};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
     task::yield_now,
@@ -32,8 +32,6 @@ use crate::{
     status::Refusal,
 };
 
-/// A batch with more events is freed on another thread.
-const FREED_HERE_EVENTS_MAX: usize = 16_384;
 /// Limits of one read of events.
 const READ: EventsBound = EventsBound { revisions_max: 1000, size_bytes_max: 4 * 1024 * 1024 };
 /// Lookups and deliveries after which other tasks run.
@@ -188,12 +186,17 @@ impl Hub {
         if current <= published || self.skip_unwatched(current) {
             return false;
         }
-        match handle.history(&KeyRange::all(), published + 1..current + 1, READ).await {
-            Ok(part) => {
-                self.deliver(&part.batches, part.next_revision - 1).await;
-                discard(surroundings, part.batches).await;
-                return part.next_revision <= current;
-            }
+        let delivered =
+            match handle.history_in_parts(&KeyRange::all(), published + 1..current + 1, READ).await {
+                Ok(HistoryRead::Whole(part)) => {
+                    self.deliver(&part.batches, part.next_revision - 1).await;
+                    Ok(())
+                }
+                Ok(HistoryRead::Long(long)) => self.deliver_long(*long, surroundings).await,
+                Err(error) => Err(error),
+            };
+        match delivered {
+            Ok(()) => return *self.published.borrow() < current,
             // An installed snapshot skipped revisions that are compacted by now. Each stream must check its own
             // watches.
             Err(EventsError::Compacted { .. }) => {}
@@ -217,22 +220,63 @@ impl Hub {
 
     /// Puts the batches into the matching inboxes and publishes `upto`.
     async fn deliver(&self, batches: &[Arc<EventBatch>], upto: i64) {
-        self.watches.lock().begun = upto;
+        self.begin(upto);
         let mut work = 0;
         for batch in batches {
+            assert!(batch.revision <= upto, "no event is distributed twice");
             let memory_bytes = inbox::memory_bytes(batch);
-            for event in &batch.events {
-                work +=
-                    self.watches.lock().register.matching(&event.kv.key, batch.revision, |(_, id), inbox| {
-                        inbox.push(batch, memory_bytes, id);
-                    });
-                if work >= SLICE_WORK_MAX {
-                    work = 0;
-                    yield_now().await;
-                }
-            }
+            self.visit(&batch.events, &mut work, |id, inbox| inbox.push(batch, memory_bytes, id)).await;
         }
         self.published.send_replace(upto);
+    }
+
+    /// Like `deliver`. A revision that fits into no inbox is never held as a whole: the matching streams read it.
+    async fn deliver_long(
+        &self,
+        mut long: LongRevision,
+        surroundings: &Environment,
+    ) -> Result<(), EventsError> {
+        let revision = long.revision;
+        let mut batch = EventBatch { revision, events: Vec::new() };
+        while inbox::memory_bytes(&batch) <= inbox::INBOX_SIZE_BYTES_MAX {
+            let Some(events) = long.next_part().await? else {
+                let batch = Arc::new(batch);
+                self.deliver(std::slice::from_ref(&batch), revision).await;
+                discard(surroundings, batch).await;
+                return Ok(());
+            };
+            batch.events.extend(events);
+        }
+
+        self.begin(revision);
+        let mut work = 0;
+        self.visit(&batch.events, &mut work, |_, inbox| inbox.fall_behind(revision)).await;
+        discard(surroundings, Arc::new(batch)).await;
+        while let Some(events) = long.next_part().await? {
+            self.visit(&events, &mut work, |_, inbox| inbox.fall_behind(revision)).await;
+        }
+        self.published.send_replace(revision);
+        Ok(())
+    }
+
+    fn begin(&self, upto: i64) {
+        let before = std::mem::replace(&mut self.watches.lock().begun, upto);
+        assert!(before <= upto, "the hub distributes revisions in order");
+    }
+
+    /// Calls `found` with the id and the inbox of each watch that matches an event, once for a revision.
+    async fn visit(&self, events: &[Event], work: &mut usize, found: impl Fn(i64, &Inbox)) {
+        for Event { kv, .. } in events {
+            *work += self
+                .watches
+                .lock()
+                .register
+                .matching(&kv.key, kv.mod_revision, |(_, id), inbox| found(id, inbox));
+            if *work >= SLICE_WORK_MAX {
+                *work = 0;
+                yield_now().await;
+            }
+        }
     }
 
     /// Makes all streams read history up to `upto`.
@@ -244,11 +288,9 @@ impl Hub {
     }
 }
 
-/// Drops batches. Freeing a large revision takes too long for the thread that sends heartbeats.
-pub(crate) async fn discard(surroundings: &Environment, batches: Vec<Arc<EventBatch>>) {
-    if batches.iter().any(|batch| batch.events.len() > FREED_HERE_EVENTS_MAX) {
-        let _cannot_panic = surroundings.blocking(move || drop(batches)).await;
-    }
+/// Freeing a long revision takes too long for the thread that sends heartbeats.
+async fn discard(surroundings: &Environment, batch: Arc<EventBatch>) {
+    let _cannot_panic = surroundings.blocking(move || drop(batch)).await;
 }
 
 #[cfg(test)]

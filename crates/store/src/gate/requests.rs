@@ -5,11 +5,10 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use mvcc::{
     AlarmAction, AlarmCommand, AlarmKind, AlarmMember, ApplyError, AuthCommand, AuthError, Caller, Command,
-    Event, EventsBound, EventsError, HashKv, HistoryPart, KeyRange, KeyValue, Operation, Planning,
-    RangeCursor, RangeError, RangeQuery, ReadPlan, RecordsError, Reply, RoleView, Store, TokenDigest, Txn,
-    UserView,
+    Event, EventsBound, EventsError, HashKv, KeyRange, KeyValue, Operation, Planning, RangeCursor,
+    RangeError, RangeQuery, ReadPlan, RecordsError, Reply, RoleView, Store, TokenDigest, Txn, UserView,
 };
-use replica::{Handle, LeaseRemaining, Member, ProposeError};
+use replica::{Handle, HistoryRead, LeaseRemaining, Member, ProposeError};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -235,8 +234,8 @@ impl Authorized<WatchRange> {
         &self,
         revisions: Range<i64>,
         bound: EventsBound,
-    ) -> Result<HistoryPart, EventsError> {
-        self.handle.history(&self.request.0, revisions, bound).await
+    ) -> Result<HistoryRead, EventsError> {
+        self.handle.history_in_parts(&self.request.0, revisions, bound).await
     }
 
     /// Reads the previous values of the wanted events from disk, before the state is locked for them.

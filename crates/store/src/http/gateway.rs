@@ -6,6 +6,8 @@
 //! that limit waits.
 //! Not here: opening and closing websockets (websocket.rs).
 
+mod long_answer;
+
 use std::{
     collections::HashMap,
     convert::Infallible,
@@ -29,6 +31,7 @@ use serde_json::{Deserializer, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Status, body::Body};
 
+use self::long_answer::LongAnswer;
 use super::answer;
 use crate::{
     budget::Budget,
@@ -249,6 +252,7 @@ impl Gateway {
                 surroundings: self.services.surroundings().clone(),
                 body: response.into_body(),
                 buffer: BytesMut::new(),
+                long: None,
                 done: false,
                 _stream: stream,
             }),
@@ -344,13 +348,15 @@ struct Call {
     surroundings: Environment,
     body: Body,
     buffer: BytesMut,
+    long: Option<LongAnswer>,
     done: bool,
     _stream: OwnedSemaphorePermit,
 }
 
 /// Sends each message of a stream as a line `{"result":...}`, and an error as `{"error":...}`.
 fn lines(call: Call) -> Response<Body> {
-    let lines = call.into_lines().map(|line| Ok::<_, Infallible>(Frame::data(line)));
+    let pieces = stream::unfold(call, |mut call| async move { Some((call.next().await?, call)) });
+    let lines = pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
     let mut response = Response::new(Body::new(StreamBody::new(lines)));
     response.extensions_mut().insert(Streamed);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -399,21 +405,53 @@ impl Call {
 
     fn into_lines(self) -> impl Stream<Item = Bytes> + Send + 'static {
         stream::unfold(self, |mut call| async move {
-            let line = call.next().await?;
-            Some((line, call))
+            let first = call.next().await?;
+            if call.long.is_none() {
+                return Some((first, call));
+            }
+
+            let mut line = Vec::from(first);
+            while call.long.is_some() {
+                line.extend_from_slice(&call.next().await?);
+            }
+            Some((call.budget.charge(line.len()).attach(line), call))
         })
     }
 
+    /// A line, or a piece of one if `long` is set afterwards.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if self.done {
                 return None;
             }
+            if let Some(mut long) = self.long.take() {
+                let piece = match self.translate(long.next_message()).await {
+                    Ok(json) => long.piece(&json),
+                    Err(status) => return Some(self.fail(&status)),
+                };
+                self.long = Some(long).filter(|long| !long.is_done());
+                return Some(self.counted(piece));
+            }
+
             if let Some(message) = unframe(&mut self.buffer) {
+                if message.len() > TRANSLATED_HERE_BYTES_MAX
+                    && self.descriptor.name() == long_answer::MESSAGE_NAME
+                {
+                    // The rest of the buffer would keep the message's memory.
+                    self.buffer = BytesMut::from(&self.buffer[..]);
+                    self.long = Some(LongAnswer::new(message, &self.budget));
+                    continue;
+                }
                 return Some(match self.translate(message).await {
                     Ok(value) => self.counted(format!("{{\"result\":{value}}}\n")),
                     Err(status) => self.fail(&status),
                 });
+            }
+
+            if let Some(mut length) = self.buffer.get(1..PREFIX_BYTES) {
+                // Growing step by step would take twice the memory.
+                let missing_bytes = PREFIX_BYTES + length.get_u32() as usize - self.buffer.len();
+                self.buffer.reserve(missing_bytes);
             }
             match self.body.frame().await {
                 None => self.done = true,

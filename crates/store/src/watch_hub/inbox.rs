@@ -17,7 +17,7 @@ use crate::budget::{Budget, Reservation};
 
 /// Most batches in an inbox, and their size.
 pub(crate) const INBOX_ENTRIES_MAX: usize = 4096;
-const INBOX_SIZE_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(super) const INBOX_SIZE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The stream has reserved this much for its inbox. More is reserved in steps of at least this size.
 const RESERVED_BYTES: usize = 16 * 1024;
 
@@ -98,6 +98,9 @@ impl Inbox {
             Some(last) => last.watches.push(watch_id),
             None if content.lost_upto.is_some() => return content.discard(batch.revision),
             None => {
+                let is_newest =
+                    content.entries.back().is_none_or(|last| last.batch.revision < batch.revision);
+                assert!(is_newest, "the hub distributes revisions in order");
                 content.size_bytes += memory_bytes;
                 content.entries.push_back(Entry { batch: batch.clone(), watches: vec![watch_id] });
                 self.wake.notify_one();

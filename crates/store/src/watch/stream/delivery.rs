@@ -12,7 +12,8 @@ use std::{
     sync::atomic::Ordering::Relaxed,
 };
 
-use mvcc::{EventBatch, EventKind, EventsBound, EventsError};
+use mvcc::{Event, EventBatch, EventKind, EventsBound, EventsError, RecordsError};
+use replica::{HistoryRead, LongRevision};
 use tokio::{sync::OwnedSemaphorePermit, task::yield_now, time::Instant};
 use wire::etcdserverpb as pb;
 
@@ -24,10 +25,7 @@ use crate::{
         outbox::{Events, StreamEnd},
         watcher::{SLICE_EVENTS_MAX, SLICE_SIZE_BYTES_MAX},
     },
-    watch_hub::{
-        discard,
-        inbox::{Delivery, Entry},
-    },
+    watch_hub::inbox::{Delivery, Entry},
 };
 
 /// Limits of one history read for one watch.
@@ -161,12 +159,13 @@ impl Stream {
         let (allowed, revisions) = (watch.allowed.clone(), watch.next_revision..self.seen + 1);
         self.take_turn(pass).await;
         let part = match allowed.history(revisions, HISTORY).await {
-            Ok(part) => part,
+            Ok(HistoryRead::Whole(part)) => part,
+            Ok(HistoryRead::Long(long)) => return self.collect_long(watch_id, *long, pass).await,
             Err(EventsError::Compacted { compact_revision }) => {
                 self.forget(watch_id);
                 return self.outbox.push(&self.compacted(watch_id, compact_revision));
             }
-            Err(EventsError::Records(error)) => return Err(StreamEnd(Some(status::records(&error)))),
+            Err(EventsError::Records(error)) => return Err(unreadable(error)),
         };
         let mut next_revision = part.next_revision;
         for batch in &part.batches {
@@ -185,7 +184,6 @@ impl Stream {
         if let Some(watch) = self.watches.get_mut(&watch_id) {
             watch.next_revision = watch.next_revision.max(next_revision);
         }
-        discard(&self.context.config.surroundings, part.batches).await;
         // The read may have examined thousands of records and found nothing.
         pass.worked(SLICE_EVENTS_MAX, 0).await;
         Ok(())
@@ -197,23 +195,62 @@ impl Stream {
         let due = self.watches.get_mut(&watch_id).filter(|watch| watch.next_revision <= batch.revision);
         let Some(watch) = due else { return Ok(()) };
         watch.next_revision = batch.revision + 1;
-        let (watch, context) = (&self.watches[&watch_id], &self.context);
+
         let mut events = pass.by_watch.remove(&watch_id).unwrap_or_default();
-        let mut rest = &batch.events[..];
+        self.encode(watch_id, &batch.events, &mut events, pass).await?;
+        self.end_revision(watch_id, events, pass)
+    }
+
+    /// Like `collect`, for the watch's next revision.
+    async fn collect_long(
+        &mut self,
+        watch_id: i64,
+        mut long: LongRevision,
+        pass: &mut Pass,
+    ) -> Result<(), StreamEnd> {
+        let Some(watch) = self.watches.get_mut(&watch_id) else { return Ok(()) };
+        assert!(watch.next_revision <= long.revision, "no event is repeated");
+        watch.next_revision = long.revision + 1;
+
+        let mut events = pass.by_watch.remove(&watch_id).unwrap_or_default();
+        while let Some(part) = long.next_part().await.map_err(unreadable)? {
+            self.check_budget(&events)?;
+            self.encode(watch_id, &part, &mut events, pass).await?;
+        }
+        self.end_revision(watch_id, events, pass)
+    }
+
+    /// Adds those of `rest` that the watch wants to `events`.
+    async fn encode(
+        &self,
+        watch_id: i64,
+        mut rest: &[Event],
+        events: &mut Events,
+        pass: &mut Pass,
+    ) -> Result<(), StreamEnd> {
+        let watch = &self.watches[&watch_id];
         loop {
             let size_bytes_before = events.size_bytes;
-            let examined = watch.collect(context, rest, &mut events).await;
-            let examined = examined.map_err(|error| StreamEnd(Some(status::records(&error))))?;
+            let examined = watch.collect(&self.context, rest, events).await.map_err(unreadable)?;
             pass.worked(examined, events.size_bytes - size_bytes_before).await;
             rest = &rest[examined..];
             if rest.is_empty() {
-                break;
+                return Ok(());
             }
+
             self.take_turn(pass).await;
-            if events.size_bytes > context.hub.turn_size_bytes() && context.budget.is_exceeded() {
-                return Err(StreamEnd(Some(Refusal::RevisionOverBudget.into())));
-            }
+            self.check_budget(events)?;
         }
+    }
+
+    fn check_budget(&self, events: &Events) -> Result<(), StreamEnd> {
+        if events.size_bytes > self.context.hub.turn_size_bytes() && self.context.budget.is_exceeded() {
+            return Err(StreamEnd(Some(Refusal::RevisionOverBudget.into())));
+        }
+        Ok(())
+    }
+
+    fn end_revision(&mut self, watch_id: i64, events: Events, pass: &mut Pass) -> Result<(), StreamEnd> {
         if events.size_bytes >= ANSWER_SIZE_BYTES {
             return self.answer(watch_id, events, pass);
         }
@@ -252,4 +289,8 @@ impl Stream {
         }
         Ok(())
     }
+}
+
+fn unreadable(error: RecordsError) -> StreamEnd {
+    StreamEnd(Some(status::records(&error)))
 }
