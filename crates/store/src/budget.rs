@@ -254,7 +254,8 @@ impl Reservation {
         }
         // Wraps around to subtract.
         let change = size_bytes.wrapping_sub(before);
-        self.ledger.reserved_bytes.fetch_add(change, Relaxed);
+        let all_before = self.ledger.reserved_bytes.fetch_add(change, Relaxed);
+        assert!(all_before >= before, "memory is counted as long as its reservation lives");
         if self.is_for_events {
             self.ledger.events_bytes.fetch_add(change, Relaxed);
         }

@@ -325,8 +325,14 @@ impl Context {
     ) -> Result<(i64, Reply), Status> {
         let timer = self.metrics.requests.begin_proposal(&command);
         self.check_size(&caller, size_bytes)?;
+        let needs_space = command.needs_space();
+        if needs_space && self.gate.disk_space().is_low() {
+            return Err(Refusal::NoSpace.into());
+        }
+
+        let grows = needs_space && self.gate.may_refuse_for_memory();
         // The request, and its entry in the log.
-        let _counted_until_answered = self.budget.admit_write(2 * size_bytes, command.needs_space())?;
+        let _counted_until_answered = self.budget.admit_write(2 * size_bytes, grows)?;
         let deadline = self.deadline();
         let permit = self.write_queue.acquire(Client::of(connection, &caller), size_bytes, deadline).await;
         let _held_until_answered = permit.map_err(|refusal| match refusal {

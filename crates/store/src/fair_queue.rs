@@ -151,6 +151,7 @@ impl State {
     }
 
     fn admit(&mut self, size_bytes: usize) {
+        assert!(self.has_room(), "the writes in flight are limited");
         self.in_flight += 1;
         self.in_flight_size_bytes += size_bytes;
     }
@@ -158,6 +159,7 @@ impl State {
     fn release(&mut self, size_bytes: usize) {
         self.in_flight -= 1;
         self.in_flight_size_bytes -= size_bytes;
+        assert!(self.in_flight > 0 || self.in_flight_size_bytes == 0, "a permit gives back what it took");
     }
 
     fn number(&mut self) -> u64 {

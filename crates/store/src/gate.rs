@@ -131,6 +131,21 @@ impl Gate {
         usize::try_from(self.handle.read(|store, _| store.memory_bytes())).unwrap_or(usize::MAX)
     }
 
+    /// The same once the flusher has caught up.
+    pub(crate) fn lasting_memory_bytes(&self) -> u64 {
+        let newest_bytes_max = mvcc::Limits::default().event_log_size_bytes as u64;
+        self.handle.read(|store, _| store.memory_bytes().min(store.overhead_bytes() + newest_bytes_max))
+    }
+
+    /// False if only another put lets a compaction free the memory.
+    pub(crate) fn may_refuse_for_memory(&self) -> bool {
+        !self.handle.read(|store, _| store.needs_revision_to_shrink())
+    }
+
+    pub(crate) fn disk_space(&self) -> replica::DiskSpace {
+        self.handle.disk_space()
+    }
+
     pub(crate) fn compact_revision(&self) -> i64 {
         self.handle.read(|store, _| store.compact_revision())
     }

@@ -46,6 +46,7 @@ pub mod proxy;
 mod queue;
 mod serve;
 mod services;
+mod shortage;
 mod status;
 mod tls;
 mod tokens;

@@ -56,7 +56,8 @@ impl Maintenance for MaintenanceService {
         let alarms = match action {
             None => {
                 let caller = self.context.admit_after_barrier("Alarm", credentials).await?;
-                let mut alarms = self.context.gate.authorize(&caller, AlarmList)?.alarms();
+                let alarms = self.context.gate.authorize(&caller, AlarmList)?.alarms();
+                let mut alarms = self.context.with_own_alarm(alarms);
                 alarms.retain(|alarm| kind.is_none_or(|kind| kind == alarm.kind));
                 alarms
             }
@@ -86,6 +87,8 @@ impl Maintenance for MaintenanceService {
         if self.context.gate.is_member_change_overdue() {
             errors.push("a member change is not finished".to_owned());
         }
+        errors.extend(self.context.shortage().map(|shortage| shortage.to_string()));
+        let alarms = self.context.with_own_alarm(alarms);
         // As in Go's text form of the message, a member id of 0 is left out.
         errors.extend(alarms.iter().map(|alarm| match alarm.member {
             0 => format!("alarm:{} ", alarm_name(alarm.kind)),

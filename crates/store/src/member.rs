@@ -215,6 +215,7 @@ fn background(internals: &Internals, ports: &Ports) -> Tasks {
         }
     });
     tasks.spawn("automatic compaction", compaction::run(internals.clone()));
+    tasks.spawn("space alarm", crate::shortage::run(internals.clone()));
     let Internals { context, handle } = internals.clone();
     tasks.spawn("token expiry", async move { context.tokens.track_ages(&handle, &context.shutdown).await });
     // A simulation has no wall clock.

@@ -168,7 +168,7 @@ fn server(page: &mut Page, internals: &Internals) {
     page.gauge("promhttp_metric_handler_requests_in_flight", "Scrapes under way.", 1);
     let alarms = internals.handle.read(|store, _| store.alarms());
     page.family("etcd_server_alarms", GAUGE, "Alarms by member and kind.");
-    for alarm in alarms {
+    for alarm in internals.context.with_own_alarm(alarms) {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",
             AlarmKind::Corrupt => "CORRUPT",
@@ -266,7 +266,7 @@ fn state(page: &mut Page, internals: &Internals) {
     page.gauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction.", compacted);
     let put_size_bytes = internals.handle.read(|store, _| store.put_size_bytes());
     page.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Keys and values put.", put_size_bytes);
-    memory(page, internals);
+    memory_and_disk(page, internals);
     watches(page, internals);
     let metrics = internals.handle.metrics();
     compaction(page, &metrics.compaction);
@@ -310,7 +310,7 @@ fn state(page: &mut Page, internals: &Internals) {
     page.counter("etcd_server_slow_apply_total", "Applies that took too long.", applied.slow);
 }
 
-fn memory(page: &mut Page, internals: &Internals) {
+fn memory_and_disk(page: &mut Page, internals: &Internals) {
     let usage = internals.context.budget.usage();
     page.gauge("binnacle_memory_budget_bytes", "The memory budget.", usage.limit_bytes);
     page.family(
@@ -322,6 +322,16 @@ fn memory(page: &mut Page, internals: &Internals) {
     page.sample(&[("by", &"requests")], usage.reserved_bytes);
     let help = "Requests refused because of the memory budget.";
     page.counter("binnacle_memory_budget_refusals_total", help, usage.refusals);
+
+    let disk = internals.handle.disk_space();
+    if let Some(free_bytes) = disk.free_bytes {
+        page.gauge("binnacle_disk_free_bytes", "Free space on the member's disk.", free_bytes);
+        page.gauge(
+            "binnacle_disk_reserve_bytes",
+            "With less free space, puts are refused.",
+            disk.needed_bytes,
+        );
+    }
 }
 
 fn watches(page: &mut Page, internals: &Internals) {

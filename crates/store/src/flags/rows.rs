@@ -19,7 +19,7 @@ rows! {
     Value Honoured "data-dir" "" "Data directory; ${name}.etcd if empty.";
     Value Honoured "wal-dir" "" "Separate directory for the log.";
     Value Honoured "snapshot-count" "100000" "Log entries kept behind the durable state for members that lag.";
-    Value Honoured "snapshot-catchup-entries" "5000" "Log entries kept however large the log is.";
+    Value Honoured "snapshot-catchup-entries" "5000" "Log entries kept however large the log is, if the disk has room.";
     Value Honoured "heartbeat-interval" "100" "Milliseconds between heartbeats.";
     Value Honoured "election-timeout" "1000" "Milliseconds without a heartbeat until an election.";
     Switch Ignored "initial-election-tick-advance" "true" "Shorten the first election at boot.";

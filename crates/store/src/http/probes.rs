@@ -94,6 +94,7 @@ pub(super) async fn health(internals: &Internals, query: &str) -> Response<Body>
     let serializable = values(query, "serializable").any(|value| value == "true");
     let excluded: Vec<&str> = values(query, "exclude").collect();
     let alarms = internals.handle.read(|store, _| store.alarms());
+    let alarms = internals.context.with_own_alarm(alarms);
     let alarm = alarms.iter().map(|alarm| alarm_name(alarm.kind)).find(|name| !excluded.contains(name));
     let failure = match alarm {
         Some(name) => Some(format!("ALARM {name}")),

@@ -97,6 +97,7 @@ impl<A> Renewal<A> {
 
 impl<'a, A: Send + 'a, R: Fn(i64) -> BoxFuture<'a, Answer<A>>> Pending<'a, A, R> {
     fn add(&mut self, lease: i64) {
+        assert!(self.queue.len() < PENDING_MAX, "the pending renewals of a stream are limited");
         let number = self.next_number;
         self.next_number += 1;
         let is_first = !self.queue.iter().any(|renewal| renewal.lease == lease && !renewal.is_done());
@@ -115,6 +116,7 @@ impl<'a, A: Send + 'a, R: Fn(i64) -> BoxFuture<'a, Answer<A>>> Pending<'a, A, R>
         let lease = self.queue[at].lease;
         let next = (at + 1..self.queue.len()).find(|at| self.queue[*at].lease == lease);
         if let Some(next) = next {
+            assert!(matches!(self.queue[next].state, State::Queued), "renewals of a lease run in order");
             self.queue[next].state = self.begin(self.queue[next].number, lease);
         }
     }

@@ -175,12 +175,14 @@ async fn an_index_that_fills_the_budget_does_not_grow_until_keys_are_deleted() {
         member.store().handle().flush().await.unwrap();
     }
     assert_over_budget(refused);
-    member.delete_all().await;
+    assert_eq!(member.alarm(0).await.len(), 1);
+
+    // A compaction keeps the deletions at its own revision, so one put must pass.
+    let revision = member.delete_all().await;
     member.store().handle().flush().await.unwrap();
-    // A compaction keeps the deletions at its own revision.
-    let later = mvcc::Command::Put(mvcc::Put { key: "later".into(), ..Default::default() });
-    let applied = member.store().handle().propose(mvcc::Caller::System, later).await.unwrap();
-    member.compact(applied.revision).await;
+    member.compact(revision).await;
+    member.compact(member.put("later", "").await).await;
+    assert_eq!(member.alarm(0).await, []);
     member.try_put("again").await.unwrap();
     member.stop().await;
 }
