@@ -97,6 +97,11 @@ const SUITES: &[Suite] = &[
         script: "suite swarm -- --ignored; target/debug/faults degree --megabytes 10 --repeats 1",
     },
     Suite {
+        name: "limits",
+        about: "small disks, quotas and memory budgets: each raises an alarm, and its way out heals",
+        script: "tests/limits/limits.py target/debug/binnacle {1..12}",
+    },
+    Suite {
         name: "crash",
         about: "more crash points of the log and of a member's directory",
         script: "CRASH_STATES=100000 suite write_ahead_log; CRASH_STATES=40000 suite member_directory",
