@@ -94,7 +94,8 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "degree",
         about: "distance, narrow links, proxies and hanging disks, in the simulation and on real processes",
-        script: "suite swarm -- --ignored; target/debug/faults degree --megabytes 10 --repeats 1",
+        script: "suite swarm -- --ignored; SEEDS=30 suite swarm any_matrix
+                 target/debug/faults degree --megabytes 10 --repeats 1",
     },
     Suite {
         name: "limits",
