@@ -53,7 +53,7 @@ const BUGS: [(Planted, u64); 40] = [
     (Planted::Replica(Replica::JoinsRunningRound), 42),
     (Planted::Replica(Replica::QuarantineIgnored), 24),
     (Planted::Replica(Replica::ExpireAnyTerm), 77),
-    (Planted::Replica(Replica::IdsFromZero), 23),
+    (Planted::Replica(Replica::IdsFromZero), 17),
     (Planted::Replica(Replica::ReadBeforeApply), 41),
     (Planted::Replica(Replica::ReadWithoutQuorum), 3),
     (Planted::Replica(Replica::PurgeAheadOfState), 1),
