@@ -1,10 +1,13 @@
 //! Members compare their data: at start, at an interval, and after each compaction.
 //!
-//! They compare checksums at one revision and one compact revision. The leader asks. Members that differ from a
-//! majority get the alarm CORRUPT; without a majority the alarm names member 0, as in etcd's check after compactions.
+//! They compare checksums at one revision and one compact revision. By default each member checks itself
+//! (corruption/self_check.rs). With etcd's flags the leader asks, and members that differ from a majority get the alarm
+//! CORRUPT; without a majority the alarm names member 0, as in etcd's check after compactions.
 //! With this alarm no member accepts writes.
 //! Invariant: a comparison that could not be made is a warning and a metric, never a success.
 //! Not here: the checksum (mvcc), checksums of single records (scrub.rs).
+
+mod self_check;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +28,8 @@ use crate::raft_types::Node;
 use crate::read_index::{ReadError, ReadIndex};
 use crate::start_error::Inconsistent;
 use crate::state::State;
+pub use self_check::Comparison;
+pub(crate) use self_check::compare_with_others;
 
 /// Pause between two attempts to raise the alarm for damage.
 const ALARM_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -120,7 +125,7 @@ fn compare_hashes(me: u64, own: HashKv, others: &[PeerHash], current: Option<(i6
             ),
             Err(error) => error.to_string(),
         };
-        tracing::warn!(peer = format!("{member:x}"), reason = skipped, "skipped peer's hash");
+        tracing::info!(peer = format!("{member:x}"), reason = skipped, "skipped peer's hash");
     }
     if by_hash.len() == 1 && ahead.is_empty() {
         let is_whole = compared == others.len() || planted::is(Bug::NotComparedIsEqual);

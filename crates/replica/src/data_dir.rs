@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! <data-dir>/member/identity     cluster and member id, checksummed, written once
+//!                   lineage      the identity of the history (lineage.rs), checksummed
 //!                   lock         held while a process has the directory open
 //!                   wal/         the log
 //!                   state.redb   the state file; state.redb.incoming while a snapshot is received,
 //!                                state.redb.defrag during a defragmentation
 //!                   index        a checkpoint of a large index; index.new while it is written
 //!                   quarantine   present while the member must not vote (quarantine.rs)
+//!                   forced, diverged   see `Mark`
 //! ```
 //! Invariant: a file appears under its name only whole and fsynced. Drawn in docs/formats.md.
 
@@ -22,6 +24,7 @@ use wal::{DirectoryLock, Disk};
 use crate::checkpoint::CheckpointFile;
 use crate::environment::{exists, read_whole, remove, write_whole};
 use crate::ids::Identity;
+use crate::lineage::Lineage;
 use crate::start_error::StartError;
 
 const IDENTITY_MAGIC: &[u8; 8] = b"BNCLMEM1";
@@ -48,6 +51,24 @@ impl QuarantineReason {
     pub(crate) fn from_text(text: &str) -> QuarantineReason {
         let known = [QuarantineReason::FirstStart, QuarantineReason::Emptied];
         known.into_iter().find(|reason| reason.text() == text).unwrap_or(QuarantineReason::Damaged)
+    }
+}
+
+/// A fact that an empty file records.
+#[derive(Clone, Copy)]
+pub(crate) enum Mark {
+    /// The last start had `--force-new-cluster`.
+    Forced,
+    /// The data differs from that of a majority.
+    Diverged,
+}
+
+impl Mark {
+    fn file_name(self) -> &'static str {
+        match self {
+            Mark::Forced => "forced",
+            Mark::Diverged => "diverged",
+        }
     }
 }
 
@@ -130,6 +151,33 @@ impl DataDir {
             .map_err(|source| StartError::Io { path, source })
     }
 
+    pub(crate) fn lineage(&self) -> Result<Option<Lineage>, StartError> {
+        read_lineage(&*self.disk, &self.root.join("lineage"))
+    }
+
+    pub(crate) fn set_lineage(&self, lineage: Lineage) -> io::Result<()> {
+        write_whole(&*self.disk, &self.root, "lineage", with_checksum(&lineage.to_string()).as_bytes())
+    }
+
+    pub(crate) fn has(&self, mark: Mark) -> Result<bool, StartError> {
+        let path = self.root.join(mark.file_name());
+        exists(&*self.disk, &path).map_err(|source| StartError::Io { path, source })
+    }
+
+    pub(crate) fn set(&self, mark: Mark, is_set: bool) -> Result<(), StartError> {
+        if self.has(mark)? == is_set {
+            return Ok(());
+        }
+
+        let path = self.root.join(mark.file_name());
+        let written = if is_set {
+            write_whole(&*self.disk, &self.root, mark.file_name(), &[])
+        } else {
+            remove(&*self.disk, &path).and_then(|()| self.disk.sync_directory(&self.root))
+        };
+        written.map_err(|source| StartError::Io { path, source })
+    }
+
     /// Present while the member may have lost acknowledged log entries, or its whole directory. With its vote, a leader
     /// without these entries could be elected. quarantine.rs says when the file is removed.
     pub(crate) fn quarantined(&self) -> bool {
@@ -160,6 +208,28 @@ impl DataDir {
 /// about the initial cluster.
 pub fn stored_identity(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Identity>, StartError> {
     read_identity(disk, &data_dir.join("member").join("identity"))
+}
+
+/// Like `stored_identity`. `None` also for restored data that has not run yet, and for that of an older release.
+#[doc(hidden)]
+pub fn stored_lineage(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Lineage>, StartError> {
+    read_lineage(disk, &data_dir.join("member").join("lineage"))
+}
+
+fn with_checksum(text: &str) -> String {
+    format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
+}
+
+fn read_lineage(disk: &dyn Disk, path: &Path) -> Result<Option<Lineage>, StartError> {
+    let read = read_whole(disk, path).map_err(|source| StartError::Io { path: path.to_owned(), source })?;
+    let Some(bytes) = read else { return Ok(None) };
+
+    let line = String::from_utf8_lossy(&bytes);
+    let text = line.split(' ').next().filter(|text| with_checksum(text) == line);
+    match text.and_then(Lineage::parse) {
+        Some(lineage) => Ok(Some(lineage)),
+        None => Err(StartError::Corrupt { file: path.to_owned(), offset: 0 }),
+    }
 }
 
 fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<Identity>, StartError> {

@@ -3,6 +3,7 @@
 //! A failed write to the log or the state file is never retried, because the disk's content is unknown afterwards.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
@@ -25,11 +26,12 @@ pub enum FatalReason {
 #[derive(Clone)]
 pub(crate) struct Fatal {
     sender: Arc<watch::Sender<Option<FatalReason>>>,
+    has_diverged: Arc<AtomicBool>,
 }
 
 impl Fatal {
     pub(crate) fn new() -> Fatal {
-        Fatal { sender: Arc::new(watch::Sender::new(None)) }
+        Fatal { sender: Arc::new(watch::Sender::new(None)), has_diverged: Arc::default() }
     }
 
     /// Later reasons are ignored.
@@ -42,6 +44,16 @@ impl Fatal {
             *current = Some(reason);
             true
         });
+    }
+
+    /// Like `set`, for a member whose data is not that of its cluster.
+    pub(crate) fn set_diverged(&self, reason: FatalReason) {
+        self.has_diverged.store(true, Ordering::Release);
+        self.set(reason);
+    }
+
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_set(&self) -> bool {

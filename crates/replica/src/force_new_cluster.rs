@@ -3,15 +3,18 @@
 //! A membership with this member alone is appended to its log. Then the member starts normally, elects itself as the
 //! only voter, and so commits its whole log. etcd discards entries that this member did not know to be committed; here
 //! they are kept, because an acknowledged entry may be in the log before the member learns that it is committed.
-//! Cluster and member id stay, as in etcd. The other members count as removed: this member refuses their calls, and a
-//! former member that is started on its old directory ends when it hears this. Two of three members that cannot reach
-//! this one are still a majority of the old cluster; their directories do not tell them that it was replaced.
+//! Cluster and member id stay, as in etcd, and a new lineage begins.
+//!
+//! The other members count as removed: this member refuses their calls, and a former member that is started on its old
+//! directory ends when it hears this. Two of three members that cannot reach this one are still a majority of the old
+//! cluster; their directories do not tell them that it was replaced.
 //!
 //! Invariants:
 //! - Nothing is written if another member follows a leader. A member that does not answer is asked again until a
 //!   timeout; a refused connection counts as absence.
 //! - The new entry has a term of its own, and the vote for that term is durable first. So no other leader ever has an
 //!   entry with the same id.
+//! - The flag acts once: it has no effect until the member has started without it (`flag_is_spent`).
 //! - After a crash between any two steps, a second start with the flag finishes the work. A quarantined member gets its
 //!   vote back in the last step.
 //! - The other members are refused from the first call on, before the entry is applied (`removed_by_force`).
@@ -26,8 +29,8 @@ use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
 use tokio::time::Instant;
 
-use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::config::{Config, Member};
+use crate::data_dir::{DataDir, Mark};
 use crate::log_store::{LogStore, further};
 use crate::peers::{DiscoverError, discover};
 use crate::raft_types::*;
@@ -52,11 +55,46 @@ const TERM_GAP: u64 = 1_000_000;
 pub(crate) struct Forced {
     /// `None`: the cluster already consists of this member alone.
     step: Option<Step>,
+    pub removed: Vec<FormerMember>,
+}
+
+/// A member that a recovery leaves behind.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FormerMember {
+    pub member: Member,
+    pub state: FormerState,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FormerState {
+    NotRunning,
+    /// It may run, cut off from this member.
+    Silent,
+    Leaderless {
+        last_index: u64,
+    },
 }
 
 struct Step {
     vote: Vote,
     entry: RaftEntry,
+}
+
+/// Whether the flag was left over from an earlier start.
+pub(crate) fn flag_is_spent(data_dir: &DataDir, recovered: &RecoveredLog) -> Result<bool, StartError> {
+    // Releases without lineages left no mark, only a gap in the terms.
+    let has_gap = recovered.last().is_some_and(|last| last.leader_id.term >= TERM_GAP);
+    let is_spent = data_dir.has(Mark::Forced)? || has_gap && data_dir.lineage()?.is_none();
+    if is_spent {
+        tracing::warn!(
+            "ignoring force-new-cluster, which acts only at the first start that has it; remove it. For another \
+             recovery, use the command recover"
+        );
+    }
+    Ok(is_spent)
 }
 
 /// Reads the directory and asks the other members; writes nothing. A directory without entries is an error: there is no
@@ -75,17 +113,17 @@ pub(crate) async fn prepare(
     };
     let newest = recovered.newest_membership(&position);
     if is_alone(&newest, me) {
-        tracing::warn!("--force-new-cluster has no effect: this member is the whole cluster already");
-        return Ok(Forced { step: None });
+        tracing::info!("no member to remove: this member is the whole cluster already");
+        return Ok(Forced { step: None, removed: Vec::new() });
     }
-    refuse_if_led(config, &newest).await?;
-    let others: Vec<String> =
-        newest.nodes().filter(|(id, _)| **id != me).map(|(id, _)| format!("{id:x}")).collect();
-    tracing::warn!(
-        removed = others.join(","),
-        last_index = last.index,
-        "forcing a new cluster of this member alone; start without --force-new-cluster from now on"
-    );
+
+    let others = newest.nodes().filter(|(id, _)| **id != me).map(|(id, node)| {
+        let published = state.read(|store, _| store.member_attributes(*id).map(|known| known.name.clone()));
+        let name = published.unwrap_or_else(|| node.name.clone());
+        Member { id: *id, name, peer_urls: node.peer_urls.clone(), ..Member::default() }
+    });
+    let removed = refuse_if_led(config, others.collect(), Some(config.identity.cluster_id)).await?;
+
     let known = newest.get_node(&me).cloned();
     let new =
         || Node { name: config.name.clone(), peer_urls: config.advertise_peer_urls.clone(), joining: false };
@@ -96,12 +134,28 @@ pub(crate) async fn prepare(
     let term = term.saturating_add(TERM_GAP);
     let payload = EntryPayload::Membership(membership);
     let entry = RaftEntry { log_id: log_id(term, last.index + 1), payload };
-    Ok(Forced { step: Some(Step { vote: Vote::new(term, me), entry }) })
+    Ok(Forced { step: Some(Step { vote: Vote::new(term, me), entry }), removed })
 }
 
 impl Forced {
+    pub(crate) fn removes_members(&self) -> bool {
+        self.step.is_some()
+    }
+
     pub(crate) async fn write(self, log: &LogStore) -> std::io::Result<()> {
         let Some(Step { vote, entry }) = self.step else { return Ok(()) };
+        let removed: Vec<String> = self
+            .removed
+            .iter()
+            .map(|former| format!("{:x} ({:?})", former.member.id, former.state))
+            .collect();
+        tracing::warn!(
+            removed = removed.join(","),
+            last_index = entry.log_id.index - 1,
+            "forcing a new cluster of this member alone: writes that only the other members have are lost. Stop \
+             those members, and do not start them with their data again"
+        );
+
         log.clone().save_vote(&vote).await?;
         log.bootstrap(entry).await
     }
@@ -112,51 +166,51 @@ pub(crate) fn end_quarantine(data_dir: &DataDir) -> Result<(), StartError> {
     data_dir.clear_quarantine().map_err(|source| StartError::Io { path: PathBuf::from("quarantine"), source })
 }
 
-/// Fails if another member of this cluster follows a leader other than this member.
-async fn refuse_if_led(config: &Config, newest: &Membership) -> Result<(), StartError> {
-    let identity = config.identity;
+/// Fails if one of `others` follows a leader other than this member. With a `cluster_id`, members of other clusters do
+/// not count.
+pub(crate) async fn refuse_if_led(
+    config: &Config,
+    others: Vec<Member>,
+    cluster_id: Option<u64>,
+) -> Result<Vec<FormerMember>, StartError> {
     let began = Instant::now();
     let elections = Duration::from_millis(config.election_timeout_ms.saturating_mul(ELECTIONS_WAITED));
     loop {
-        let network = &config.surroundings.network;
-        let others = newest.nodes().filter(|(id, _)| **id != identity.member_id);
-        let asked = others.map(|(id, node)| async move {
-            let found = discover(network, &node.peer_urls, config.peer_tls.as_ref(), ANSWER_TIMEOUT).await;
-            (*id, node, found)
+        let answers = join_all(others.iter().map(|member| ask(config, member, cluster_id))).await;
+        let former: Vec<FormerMember> = answers.into_iter().collect::<Result<_, _>>()?;
+
+        let is_settled = former.iter().all(|former| match former.state {
+            FormerState::NotRunning => true,
+            FormerState::Silent => began.elapsed() >= SILENCE_MAX,
+            FormerState::Leaderless { .. } => began.elapsed() >= elections,
         });
-        let (mut leaderless, mut silent, mut gone) = (Vec::new(), Vec::new(), Vec::new());
-        for (id, node, found) in join_all(asked).await {
-            let found = match found {
-                Ok(found) => Some(found).filter(|found| found.cluster_id == identity.cluster_id),
-                Err(DiscoverError::NoAnswer { silent: true, .. }) => {
-                    silent.push(format!("{id:x}"));
-                    continue;
-                }
-                Err(DiscoverError::NoAnswer { .. } | DiscoverError::Link(_)) => None,
-            };
-            match found.map(|found| found.leader.filter(|leader| *leader != identity.member_id)) {
-                None => gone.push(format!("{id:x}")),
-                Some(Some(leader)) => {
-                    let url = node.peer_urls.join(",");
-                    return Err(StartError::StillLed { name: node.name.clone(), member: id, url, leader });
-                }
-                // No leader, or this member before it stopped.
-                Some(None) => leaderless.push(format!("{id:x}")),
-            }
-        }
-        let waited = began.elapsed();
-        if (leaderless.is_empty() || waited >= elections) && (silent.is_empty() || waited >= SILENCE_MAX) {
-            tracing::warn!(
-                not_running = gone.join(","),
-                silent = silent.join(","),
-                without_leader = leaderless.join(","),
-                "--force-new-cluster: found no other member that follows a leader; stop the other members and delete \
-                 their data directories, because any write that they acknowledge from now on is lost"
-            );
-            return Ok(());
+        if is_settled {
+            return Ok(former);
         }
         tokio::time::sleep(ASK_PAUSE).await;
     }
+}
+
+async fn ask(config: &Config, member: &Member, cluster_id: Option<u64>) -> Result<FormerMember, StartError> {
+    let network = &config.surroundings.network;
+    let state = match discover(network, &member.peer_urls, config.peer_tls.as_ref(), ANSWER_TIMEOUT).await {
+        Ok(found) if cluster_id.is_none_or(|id| id == found.cluster_id) => {
+            // The other member may still name this one, which led before it stopped.
+            if let Some(leader) = found.leader.filter(|leader| *leader != config.identity.member_id) {
+                let url = member.peer_urls.join(",");
+                return Err(StartError::StillLed {
+                    name: member.name.clone(),
+                    member: found.member_id,
+                    url,
+                    leader,
+                });
+            }
+            FormerState::Leaderless { last_index: found.last_index }
+        }
+        Err(DiscoverError::NoAnswer { silent: true, .. }) => FormerState::Silent,
+        Ok(_) | Err(DiscoverError::NoAnswer { .. } | DiscoverError::Link(_)) => FormerState::NotRunning,
+    };
+    Ok(FormerMember { member: member.clone(), state })
 }
 
 fn is_alone(membership: &Membership, me: u64) -> bool {
@@ -171,7 +225,7 @@ pub(crate) fn removed_by_force(
     recovered: &RecoveredLog,
     position: &Position,
 ) -> BTreeSet<u64> {
-    let forced = forced.is_some_and(|forced| forced.step.is_some());
+    let forced = forced.is_some_and(Forced::removes_members);
     if !forced && !is_alone(&recovered.newest_membership(position), me) {
         return BTreeSet::new();
     }

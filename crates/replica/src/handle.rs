@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::codec::{MembershipChange, MembershipError, Question};
 use crate::config::Member;
+use crate::corruption::{self, Comparison};
 use crate::data_dir::QuarantineReason;
 use crate::fatal::{Fatal, FatalReason};
 use crate::flusher::FlushError;
@@ -29,6 +30,7 @@ use crate::leader_transfer;
 use crate::leadership::{LeaderContact, Leadership, leads_alone};
 use crate::leases::LeaseRemaining;
 use crate::lessor::{LeaseError, Lessor};
+use crate::lineage::Lineage;
 use crate::log_store::LogView;
 use crate::membership::{self, MembershipChanges};
 use crate::metrics::Counters;
@@ -73,6 +75,23 @@ impl Handle {
 
     pub fn identity(&self) -> Identity {
         self.parts.cluster.config.identity
+    }
+
+    #[doc(hidden)]
+    pub fn lineage(&self) -> Lineage {
+        self.parts.cluster.peers.lineage.get()
+    }
+
+    /// Whether `fatal` has resolved because this member's data is not that of its cluster.
+    #[doc(hidden)]
+    pub fn has_diverged(&self) -> bool {
+        self.parts.fatal.has_diverged()
+    }
+
+    /// Reads all records on every member that answers, and compares their checksums.
+    #[doc(hidden)]
+    pub fn compare_data(&self) -> BoxFuture<'_, Result<Comparison, RangeError>> {
+        Box::pin(corruption::compare_with_others(&self.parts.cluster, &self.parts.storage.state))
     }
 
     /// The content of its log, with at most `newest_max` of the entries in memory.

@@ -37,6 +37,7 @@ mod leader_transfer;
 mod leadership;
 mod leases;
 mod lessor;
+mod lineage;
 mod log_owner;
 mod log_store;
 mod log_version;
@@ -75,18 +76,21 @@ mod write_progress;
 pub use backup::{BackupError, Frozen, NewState};
 pub use codec::MembershipError;
 pub use config::{Buffers, Config, Member, PeerTls, STATE_SYNC_INTERVAL};
-pub use data_dir::stored_identity;
+pub use corruption::Comparison;
+pub use data_dir::{stored_identity, stored_lineage};
 pub use defragment::{Defragmented, defragment};
 pub use environment::Environment as Surroundings;
 pub use environment::{BoxFuture, Environment, Latency, Listener, Network, Stream, Threads, listen_tcp};
 pub use fatal::FatalReason;
 pub use flusher::{DefragmentError, FlushError};
+pub use force_new_cluster::{FormerMember, FormerState};
 pub use handle::{Handle, Status};
 pub use histogram::{Durations, Histogram};
 pub use ids::{Identity, cluster_id, member_id};
 pub use leadership::Leadership;
 pub use leases::LeaseRemaining;
 pub use lessor::LeaseError;
+pub use lineage::Lineage;
 pub use log_store::LogView;
 pub use metrics::{
     APPLY_BUCKETS_S, AppliedMetrics, ApplyDurations, CompactionMetrics, Metrics, PeerMetrics, operation_name,
@@ -97,7 +101,7 @@ pub use read_index::ReadError;
 pub use scrub::ScrubPace;
 #[doc(hidden)]
 pub use space::DiskSpace;
-pub use start::{reopen_peer_ports, start};
+pub use start::{Recovery, recover_alone, reopen_peer_ports, start};
 pub use start_error::{Inconsistent, StartError};
 pub use state::RestoreError;
 #[doc(hidden)]

@@ -30,6 +30,7 @@ use crate::cluster::Cluster;
 use crate::codec::{self, Answer, Description, FRAME_SIZE_BYTES_MAX, LogEnd, Question, Ticket, VotingStatus};
 use crate::data_dir::QuarantineReason;
 use crate::environment::Listener;
+use crate::fatal::Fatal;
 use crate::leadership::LeaderContact;
 use crate::lessor::{LeaseError, Lessor};
 use crate::membership::{MembershipChanges, members};
@@ -40,6 +41,7 @@ use crate::read_index::{self, ReadIndex};
 use crate::storage::Storage;
 use crate::voting::Voting;
 pub(crate) use offers::reverse_listener;
+use checks::Role;
 pub(crate) use snapshot::SnapshotReceiver;
 
 /// A heartbeat is answered after this time even if openraft is busy.
@@ -95,6 +97,7 @@ pub(crate) struct Service {
     /// Members that count as removed, although the removal may not be applied yet.
     pub removed_by_force: Arc<BTreeSet<u64>>,
     pub counters: Arc<Counters>,
+    pub fatal: Fatal,
     pub tasks: Tasks,
     pub shutdown: CancellationToken,
 }
@@ -113,7 +116,7 @@ impl Service {
             // works if it only has its flags, and these contain an outdated id of this member.
             if request.metadata().contains_key(FROM_KEY) {
                 self.check_not_removed(self.sender(request)?)?;
-                self.check(request)?;
+                self.check(request, Role::Member)?;
             }
             return Ok(self.describe());
         }

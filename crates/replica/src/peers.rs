@@ -4,8 +4,8 @@
 //! per peer with gRPC calls: `data` carries those three where no direct stream can be opened; `control` carries votes,
 //! heartbeats and questions, so that these never wait behind bulk data. Both connect on first use and again after each
 //! failure.
-//! Invariant: every call names the cluster, the sender and the receiver, and a member refuses calls for another
-//! receiver.
+//! Invariant: every call names the cluster, its lineage, the sender and the receiver, and a member refuses calls for
+//! another receiver.
 //! Not here: what the messages say (codec.rs).
 
 mod appends;
@@ -51,9 +51,11 @@ use crate::environment::Network;
 use crate::fatal::{Fatal, FatalReason};
 use crate::follower_commit::AdvertisedDurableIndex;
 use crate::ids::Identity;
+use crate::lineage::OwnLineage;
 use crate::raft_types::{AppendRequest, Node, Vote};
 
 pub(crate) const CLUSTER_KEY: &str = "binnacle-cluster";
+pub(crate) const LINEAGE_KEY: &str = "binnacle-lineage";
 pub(crate) const FROM_KEY: &str = "binnacle-from";
 pub(crate) const TO_KEY: &str = "binnacle-to";
 
@@ -67,6 +69,7 @@ type Client = PeerClient<Channel>;
 
 pub(crate) struct Peers {
     identity: Identity,
+    pub lineage: Arc<OwnLineage>,
     network: Arc<dyn Network>,
     /// For links that are made from now on.
     pub tls: Mutex<Option<PeerTls>>,
@@ -93,6 +96,7 @@ pub(crate) struct Link {
     control: Client,
     connector: Arc<Connector>,
     metadata: MetadataMap,
+    lineage: Arc<OwnLineage>,
     /// Notified when the member needs the commit index (appends.rs).
     commit_wanted: Arc<Notify>,
     confirmations: Arc<Semaphore>,
@@ -103,6 +107,7 @@ pub(crate) struct Link {
 impl Peers {
     pub(crate) fn new(
         identity: Identity,
+        lineage: Arc<OwnLineage>,
         network: Arc<dyn Network>,
         tls: Option<PeerTls>,
         answer_timeout: Duration,
@@ -110,6 +115,7 @@ impl Peers {
     ) -> Arc<Peers> {
         Arc::new(Peers {
             identity,
+            lineage,
             network,
             tls: Mutex::new(tls),
             answer_timeout,
@@ -151,6 +157,7 @@ impl Peers {
             control: client(&connector),
             connector,
             metadata: self.metadata(id),
+            lineage: self.lineage.clone(),
             commit_wanted: Arc::default(),
             confirmations: Arc::new(Semaphore::new(CONFIRMATIONS_MAX)),
             former: Mutex::new(links.get(&id).map(|former| (former.clone(), Instant::now()))),
@@ -225,6 +232,8 @@ impl Link {
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
+        let lineage = AsciiMetadataValue::try_from(self.lineage.get().to_string());
+        request.metadata_mut().insert(LINEAGE_KEY, lineage.expect("a lineage is written in ASCII"));
         request
     }
 

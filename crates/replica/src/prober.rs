@@ -1,4 +1,5 @@
-//! Periodically checks that every other member answers, and measures the round trip for `/metrics`.
+//! Periodically checks that every other member answers, and measures the round trip for `/metrics`. A member without a
+//! leader logs which members it waits for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,11 @@ use crate::raft_types::Node;
 
 /// Time between two probes of each member. Source: etcd rafthttp `proberInterval`.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+/// Rounds of probes between two log lines about the missing leader.
+const ROUNDS_PER_LINE: u64 = 8;
 
 pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
+    let mut leaderless_rounds = 0;
     loop {
         let me = cluster.me();
         // From the log, not only the applied membership, because a joining member has connections earlier.
@@ -32,11 +36,22 @@ pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
             let timeout = cluster.peers.first_answer_timeout();
             let answer = cluster.peers.ask(*member, node, &Question::WhoAreYou, timeout).await;
             cluster.peers.meters.of(*member).probed(answer.is_ok().then(|| begin.elapsed()));
+            answer.err().map(|error| format!("{} ({error})", node.peer_urls.join(",")))
         });
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = async {
-                futures_util::future::join_all(probes).await;
+                let failures = futures_util::future::join_all(probes).await;
+                leaderless_rounds = if cluster.leader().is_some() { 0 } else { leaderless_rounds + 1 };
+                // One round without a leader is an ordinary election.
+                if leaderless_rounds % ROUNDS_PER_LINE == 2 {
+                    tracing::warn!(
+                        members = nodes.len() + 1,
+                        no_answer_from = failures.into_iter().flatten().collect::<Vec<_>>().join("; "),
+                        "no leader: waiting for a majority of the members. If they are lost for good, see \
+                         docs/disaster-recovery.md"
+                    );
+                }
                 tokio::time::sleep(PROBE_INTERVAL).await;
             } => {}
         }

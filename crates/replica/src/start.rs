@@ -4,6 +4,7 @@
 //! of entries known to be committed, Raft, services. Nothing is served before the state from the last stop is restored.
 //! The port opens after the questions, so that members that start together do not wait for each other's answers.
 
+mod alone;
 mod assemble;
 mod open;
 mod recover;
@@ -16,9 +17,12 @@ use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, PeerTls};
+use crate::data_dir::Mark;
 use crate::environment::{self, Listener, Network};
 use crate::handle::Handle;
 use crate::start_error::StartError;
+pub use alone::{Recovery, recover_alone};
+use open::Purpose;
 pub(crate) use open::{first_entry, first_membership};
 pub(crate) use recover::{RecoveredMember, recover};
 
@@ -41,9 +45,9 @@ async fn start_unboxed(config: Config, shutdown: CancellationToken) -> Result<Ha
     // for it.
     let (listeners, opened) = if data_dir.has_log() {
         let listeners = listen(&config).await?;
-        (listeners, open::open(&config, &data_dir).await?)
+        (listeners, open::open(&config, &data_dir, Purpose::Serve).await?)
     } else {
-        let opened = open::open(&config, &data_dir).await?;
+        let opened = open::open(&config, &data_dir, Purpose::Serve).await?;
         match listen(&config).await {
             Ok(listeners) => (listeners, opened),
             Err(error) => {
@@ -56,6 +60,7 @@ async fn start_unboxed(config: Config, shutdown: CancellationToken) -> Result<Ha
         }
     };
     let recovered = recover::recover_opened(&config, data_dir.clone(), opened).await?;
+    data_dir.set(Mark::Forced, config.force_new_cluster)?;
     assemble::assemble(config, data_dir, listeners, recovered, shutdown.child_token()).await
 }
 

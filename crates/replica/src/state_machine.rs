@@ -22,6 +22,7 @@ use crate::environment::Environment;
 use crate::fatal::{Fatal, FatalReason};
 use crate::flusher::FlusherHandle;
 use crate::leases::Leases;
+use crate::lineage::OwnLineage;
 use crate::log_store::LogStore;
 use crate::metrics::Counters;
 use crate::planted::{self, Bug};
@@ -39,6 +40,7 @@ const LOCK_TIME_MAX: Duration = Duration::from_millis(5);
 pub(crate) struct StateMachine {
     pub member_id: u64,
     pub state: Arc<State>,
+    pub lineage: Arc<OwnLineage>,
     pub waiters: Arc<Waiters>,
     pub leases: Arc<Leases>,
     pub log: LogStore,
@@ -211,6 +213,9 @@ impl StateMachine {
             let reason = mvcc::newer(version, self.log_version);
             self.fatal.set(FatalReason::Newer(reason.clone()));
             return Err(io::Error::other(reason));
+        }
+        if begun.is_none() {
+            self.lineage.derive_id(&core.store, proposal)?;
         }
         let (applying, took) = begun.get_or_insert_with(|| {
             let term = match &proposal.command {

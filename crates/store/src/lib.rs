@@ -44,6 +44,8 @@ pub mod past;
 pub mod planted;
 pub mod proxy;
 mod queue;
+#[doc(hidden)]
+pub mod recovery;
 mod serve;
 mod services;
 mod shortage;

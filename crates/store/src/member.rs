@@ -105,31 +105,9 @@ async fn start_unboxed(
         }
     }
 
-    let mut replica = replica::Config::new(identity, &config.name, &config.data_dir, members, peer_addresses);
-    replica.advertise_peer_urls = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
-    replica.peer_tls = peer_tls;
-    replica.heartbeat_interval_ms = config.heartbeat_interval_ms;
-    replica.election_timeout_ms = config.election_timeout_ms;
-    replica.snapshot_count = config.snapshot_count;
-    replica.new_cluster = config.initial_cluster_state == ClusterState::New;
-    replica.pre_vote = config.pre_vote;
-    replica.fsync = config.fsync;
-    // The replica takes 0 for "no quota".
-    replica.limits.quota_bytes =
-        config.quota_bytes().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
-    replica.request_size_bytes_max = config.request_size_bytes_max;
-    replica.request_timeout = config.request_timeout();
-    replica.learners_max = config.learners_max;
-    replica.wal_segment_size_bytes = config.log_segment_size_bytes;
-    replica.state_sync_interval = config.state_sync_interval;
-    replica.set_buffers(config.buffers);
-    replica.surroundings = config.surroundings.clone();
+    let mut replica = replica_config(&config, Bootstrap { identity, members }, peer_tls);
+    replica.listen_peer_urls = peer_addresses;
     replica.listen_peer_files = peer_files;
-    if config.socket_options.reuse_port {
-        replica.surroundings.share_ports();
-    }
-    replica.strict_reconfig_check = config.strict_reconfig_check;
-    config.operations.apply_to(&mut replica);
     // The replica gets a token of its own, because it must outlive the running requests after `shutdown`.
     let handle = replica::start(replica, CancellationToken::new()).await?;
 
@@ -155,7 +133,41 @@ async fn start_unboxed(
     Ok(Store { internals, services, client_urls, shutdown, background, ports })
 }
 
-fn peer_tls(config: &Config) -> Result<Option<PeerTls>, TlsError> {
+/// Without the addresses to listen on.
+pub(crate) fn replica_config(
+    config: &Config,
+    bootstrap: Bootstrap,
+    peer_tls: Option<PeerTls>,
+) -> replica::Config {
+    let Bootstrap { identity, members } = bootstrap;
+    let mut replica = replica::Config::new(identity, &config.name, &config.data_dir, members, Vec::new());
+    replica.advertise_peer_urls = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
+    replica.peer_tls = peer_tls;
+    replica.heartbeat_interval_ms = config.heartbeat_interval_ms;
+    replica.election_timeout_ms = config.election_timeout_ms;
+    replica.snapshot_count = config.snapshot_count;
+    replica.new_cluster = config.initial_cluster_state == ClusterState::New;
+    replica.pre_vote = config.pre_vote;
+    replica.fsync = config.fsync;
+    // The replica takes 0 for "no quota".
+    replica.limits.quota_bytes =
+        config.quota_bytes().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
+    replica.request_size_bytes_max = config.request_size_bytes_max;
+    replica.request_timeout = config.request_timeout();
+    replica.learners_max = config.learners_max;
+    replica.wal_segment_size_bytes = config.log_segment_size_bytes;
+    replica.state_sync_interval = config.state_sync_interval;
+    replica.set_buffers(config.buffers);
+    replica.surroundings = config.surroundings.clone();
+    if config.socket_options.reuse_port {
+        replica.surroundings.share_ports();
+    }
+    replica.strict_reconfig_check = config.strict_reconfig_check;
+    config.operations.apply_to(&mut replica);
+    replica
+}
+
+pub(crate) fn peer_tls(config: &Config) -> Result<Option<PeerTls>, TlsError> {
     let Some(files) = &config.peer_tls else { return Ok(None) };
     let server = tls::server(files, &config.tls_rules, false)?;
     let domain = match &config.discovery {
@@ -170,7 +182,7 @@ fn peer_tls(config: &Config) -> Result<Option<PeerTls>, TlsError> {
 }
 
 /// Generates certificates for `--auto-tls` and `--peer-auto-tls`, if none are given and a URL needs them.
-fn sign_own(config: &mut Config) -> Result<(), TlsError> {
+pub(crate) fn sign_own(config: &mut Config) -> Result<(), TlsError> {
     let folder = config.data_dir.join("fixtures");
     let years = config.self_signed_validity_years;
     let needs = |urls: &[Url]| urls.iter().any(|url| url.tls);

@@ -1,4 +1,7 @@
-//! Checks who calls: requests of other clusters, for other members, and of removed members are refused.
+//! Checks who calls: requests of other clusters and lineages, for other members, and of removed members are refused.
+//!
+//! A leader has a majority of its cluster. So if one of another history counts this member as its own, this member
+//! stops, unless it works with other members itself. Otherwise clients of one cluster would get two sets of data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,9 +11,18 @@ use tonic::{Code, Request, Status};
 
 use super::{QUARANTINED_TEXT, Service, VOTES_LOST_TEXT};
 use crate::codec::CodecError;
+use crate::fatal::FatalReason;
+use crate::lineage::{Admission, Call, Lineage};
 use crate::peers::meter::Meter;
-use crate::peers::{CLUSTER_KEY, FROM_KEY, REMOVED_TEXT, TO_KEY};
+use crate::peers::{CLUSTER_KEY, FROM_KEY, LINEAGE_KEY, REMOVED_TEXT, TO_KEY};
 use crate::raft::node_of;
+
+/// What a call shows its sender to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Member,
+    Leader,
+}
 
 impl Service {
     /// Id of the member that sent the request.
@@ -22,11 +34,12 @@ impl Service {
     }
 
     /// Checks that the request comes from a member and is meant for this one. Returns the sender's id.
-    pub(super) fn check<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+    pub(super) fn check<T>(&self, request: &Request<T>, role: Role) -> Result<u64, Status> {
         let from = self.sender(request)?;
         if id(request, TO_KEY)? != self.cluster.me() {
             return Err(Status::failed_precondition("this is another member"));
         }
+        self.check_lineage(request, from, role)?;
         if let Some(meter) = request.extensions().get::<Arc<Meter>>()
             && !meter.is_owned()
             && node_of(&self.cluster.raft, from).is_some()
@@ -34,6 +47,61 @@ impl Service {
             meter.belongs_to(self.cluster.peers.meters.of(from));
         }
         Ok(from)
+    }
+
+    fn check_lineage<T>(&self, request: &Request<T>, from: u64, role: Role) -> Result<(), Status> {
+        let own = self.cluster.peers.lineage.get();
+        let lineage = lineage(request)?;
+        let theirs = lineage.unwrap_or(Lineage::UNRECORDED);
+        if theirs == own {
+            return Ok(());
+        }
+
+        let call = Call {
+            lineage,
+            is_from_leader: role == Role::Leader,
+            caller_was_added: self.was_added(from),
+            receiver_was_added: self.was_added(self.cluster.me()),
+            receiver_is_alone: self.is_alone(),
+        };
+        match own.admit(call) {
+            Admission::Accept => Ok(()),
+            Admission::Adopt(lineage) => self.cluster.peers.lineage.set(lineage).map_err(|error| {
+                self.fatal.set(FatalReason::StateFile(format!("cannot record the lineage: {error}")));
+                Status::unavailable("the member is stopping")
+            }),
+            Admission::Refuse if own.was_recovered_from(theirs) => {
+                Err(Status::permission_denied(REMOVED_TEXT))
+            }
+            Admission::Refuse => {
+                let works_with_others = !call.receiver_is_alone && self.cluster.leader().is_some();
+                if call.is_from_leader && !works_with_others && !self.is_removed(from) {
+                    self.stop_for_other_history(from);
+                }
+                Err(Status::failed_precondition(format!(
+                    "lineage mismatch: the member has the history {own}, the caller has {theirs}"
+                )))
+            }
+        }
+    }
+
+    fn is_alone(&self) -> bool {
+        let me = self.cluster.me();
+        self.cluster.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).eq([me])
+    }
+
+    /// Only the members of `--initial-cluster` have a name in the log.
+    fn was_added(&self, id: u64) -> bool {
+        node_of(&self.cluster.raft, id).is_some_and(|node| node.name.is_empty())
+    }
+
+    fn stop_for_other_history(&self, leader: u64) {
+        self.fatal.set_diverged(FatalReason::Raft(format!(
+            "the running cluster of the leader {leader:x} counts this member as its own, but has another history \
+             than this member's data (lineage {}). To follow that cluster, start this member with an empty data \
+             directory. To go on with this data, stop the members of that cluster first",
+            self.cluster.peers.lineage.get()
+        )));
     }
 
     /// Counts a message that cannot be decoded.
@@ -51,14 +119,22 @@ impl Service {
 
     /// Like `check`, for calls that a removed member must not make.
     pub(super) fn check_member<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        let from = self.check(request)?;
+        let from = self.check(request, Role::Member)?;
         if self.is_removed(from) { Err(Status::permission_denied(REMOVED_TEXT)) } else { Ok(from) }
     }
 
     /// Like `check`, for calls of leaders. A removed leader keeps followers that do not know of its removal yet; all
     /// other members refuse it, because members that `--force-new-cluster` left behind may elect one of themselves.
     pub(super) fn check_leader<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        let from = self.check(request)?;
+        // Restored data has another cluster id. The certificate shows that the caller is no stranger at a reused port.
+        if id(request, CLUSTER_KEY)? != self.cluster.config.identity.cluster_id
+            && self.cluster.peers.lineage.get().is_restored()
+            && self.cluster.peers.tls.lock().is_some()
+            && self.is_alone()
+        {
+            self.stop_for_other_history(id(request, FROM_KEY)?);
+        }
+        let from = self.check(request, Role::Leader)?;
         self.check_not_removed(from)?;
         Ok(from)
     }
@@ -96,4 +172,10 @@ fn id<T>(request: &Request<T>, key: &str) -> Result<u64, Status> {
     let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
     text.and_then(|text| u64::from_str_radix(text, 16).ok())
         .ok_or_else(|| Status::invalid_argument(format!("call without {key}")))
+}
+
+fn lineage<T>(request: &Request<T>) -> Result<Option<Lineage>, Status> {
+    let Some(value) = request.metadata().get(LINEAGE_KEY) else { return Ok(None) };
+    let lineage = value.to_str().ok().and_then(Lineage::parse);
+    lineage.map(Some).ok_or_else(|| Status::invalid_argument(format!("malformed {LINEAGE_KEY}")))
 }

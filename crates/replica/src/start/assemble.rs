@@ -84,8 +84,14 @@ pub(super) async fn assemble(
 
     let voting = Arc::new(Voting::new(data_dir.quarantine(), &log.view(0)));
     let network = environment.network.clone();
-    let peers =
-        Peers::new(identity, network, config.peer_tls.clone(), config.answer_timeout(), fatal.clone());
+    let peers = Peers::new(
+        identity,
+        machine.lineage.clone(),
+        network,
+        config.peer_tls.clone(),
+        config.answer_timeout(),
+        fatal.clone(),
+    );
     if config.initial_corrupt_check {
         let checked = corruption::initial(identity.member_id, &state, &peers, &counters).await;
         if let Err(inconsistent) = checked {
@@ -215,6 +221,7 @@ pub(super) fn serve_peers(
             snapshots: snapshots.clone(),
             removed_by_force: removed_by_force.clone(),
             counters: parts.counters.clone(),
+            fatal: parts.fatal.clone(),
             tasks: tasks.clone(),
             shutdown: peer_ports.lock().clone(),
         };
@@ -252,11 +259,13 @@ fn start_tasks(parts: &Parts) {
     tasks.spawn("log purge", purge::run(cluster(), storage(), counters(), shutdown()));
     tasks.spawn("peer probes", prober::run(cluster(), shutdown()));
     tasks.spawn("damage report", checker.clone().report_damage(shutdown()));
+    let self_check = checker.clone().check_own_data(data_dir.clone(), parts.fatal.clone(), shutdown());
     tasks.spawn("corruption check", checker.run(shutdown()));
     tasks.spawn("first election", first_election::run(cluster(), voting(), shutdown()));
     tasks.spawn("member watchdog", parts.membership.clone().watchdog(parts.fatal.clone(), shutdown()));
     tasks.spawn("log version", log_version::run(cluster(), state(), proposer(), shutdown()));
     tasks.spawn("quarantine", quarantine.run(shutdown()));
+    tasks.spawn("data comparison", self_check);
     let environment = &parts.cluster.config.surroundings;
     // A simulated disk has no cache and no size.
     if environment.has_sockets() {

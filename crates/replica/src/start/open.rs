@@ -10,15 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, Member};
-use crate::data_dir::{DataDir, QuarantineReason};
+use crate::data_dir::{DataDir, Mark, QuarantineReason};
 use crate::force_new_cluster::{self, Forced};
 use crate::ids::Identity;
+use crate::lineage::Lineage;
 use crate::log_owner::{self, OpenedLog};
 use crate::log_version;
 use crate::quarantine::{self, FirstStart};
 use crate::raft_types::*;
 use crate::recovered_log::RecoveredLog;
-use crate::start_error::StartError;
+use crate::start_error::{Inconsistent, StartError};
 use crate::state::{self, State};
 use crate::state_file::{self, StateFile};
 
@@ -51,11 +52,21 @@ pub(super) fn check_identity(data_dir: &DataDir, expected: Identity) -> Result<(
     }
 }
 
+/// Why a directory is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// `force_new_cluster` is a flag, which may have been left in a file.
+    Serve,
+    /// `force_new_cluster` is a command.
+    Recover,
+}
+
 /// The data found on disk.
 pub(super) struct Opened {
     pub(super) state: State,
     pub(super) log: OpenedLog,
     pub(super) recovered: RecoveredLog,
+    pub(super) lineage: Lineage,
     /// Written to the log before anything else.
     pub(super) bootstrap: Option<RaftEntry>,
     /// The log's lost entries are given up, so the log counts as complete from now on.
@@ -65,23 +76,66 @@ pub(super) struct Opened {
     pub(super) removed_by_force: BTreeSet<u64>,
 }
 
-pub(super) async fn open(config: &Config, data_dir: &Arc<DataDir>) -> Result<Opened, StartError> {
+pub(super) async fn open(
+    config: &Config,
+    data_dir: &Arc<DataDir>,
+    purpose: Purpose,
+) -> Result<Opened, StartError> {
+    let me = config.identity.member_id;
+    if purpose == Purpose::Serve && data_dir.has(Mark::Diverged)? {
+        return Err(Inconsistent { member: me }.into());
+    }
+
     let (blocking_config, blocking_dir) = (config.clone(), data_dir.clone());
     let opening = config.surroundings.blocking(move || open_files(&blocking_config, &blocking_dir));
     let (state, log, recovered) = opening.await.map_err(|error| StartError::Raft(error.to_string()))??;
-    let healed = check_damage(config, data_dir, &state, &recovered)?;
     // The identity does not matter here: a start writes it first, and may have ended right after.
     let empty = recovered.terms.is_empty() && recovered.purged.is_none() && state.applied_next() == 0;
     let lost = matches!(recovered.damage, wal::Damage::LostAcknowledged { .. });
+
+    let is_forced = config.force_new_cluster
+        && (purpose == Purpose::Recover
+            || !empty && !force_new_cluster::flag_is_spent(data_dir, &recovered)?);
+    let healed = check_damage(config, data_dir, &state, &recovered, is_forced)?;
+
+    let stored = data_dir.lineage()?;
+    let lineage =
+        stored.filter(|_| !empty).unwrap_or_else(|| first_lineage(config, &state, &recovered, empty));
+    if purpose == Purpose::Serve && stored != Some(lineage) {
+        data_dir.set_lineage(lineage).map_err(lineage_not_written)?;
+    }
+
     let bootstrap = if empty && !lost { begin_empty(config, data_dir).await? } else { None };
     let mut forced = None;
-    if config.force_new_cluster && bootstrap.is_none() {
+    if is_forced && bootstrap.is_none() {
         forced = Some(force_new_cluster::prepare(config, &state, &recovered).await?);
     }
-    let me = config.identity.member_id;
     let removed_by_force =
         force_new_cluster::removed_by_force(me, forced.as_ref(), &recovered, &state.position());
-    Ok(Opened { state, log, recovered, bootstrap, healed, forced, removed_by_force })
+    Ok(Opened { state, log, recovered, lineage, bootstrap, healed, forced, removed_by_force })
+}
+
+/// The lineage of a directory that records none.
+fn first_lineage(config: &Config, state: &State, recovered: &RecoveredLog, empty: bool) -> Lineage {
+    let first_state = state.read(|store, _| store.state_hash());
+    if empty && config.new_cluster && config.initial_members.len() == 1 {
+        // No other member has to agree on the id.
+        return Lineage::blank(first_state).with_id(rand::random());
+    }
+
+    let applied = state.position().applied;
+    let had_leader = recovered.last().into_iter().chain(applied).any(|id| id.leader_id.term > 0);
+    if had_leader {
+        Lineage::UNRECORDED
+    } else if applied.is_some_and(|id| id.index > 0) {
+        Lineage::restored(first_state)
+    } else {
+        Lineage::blank(first_state)
+    }
+}
+
+pub(super) fn lineage_not_written(source: std::io::Error) -> StartError {
+    StartError::Io { path: PathBuf::from("lineage"), source }
 }
 
 /// Whether lost entries are given up, so that the log counts as complete from now on.
@@ -90,6 +144,7 @@ fn check_damage(
     data_dir: &DataDir,
     state: &State,
     recovered: &RecoveredLog,
+    is_forced: bool,
 ) -> Result<bool, StartError> {
     let (file, offset, last_good_index, acknowledged_index) = match &recovered.damage {
         wal::Damage::LostAcknowledged { file, offset, last_good_index, acknowledged_index } => {
@@ -104,7 +159,7 @@ fn check_damage(
         }
         wal::Damage::None => return Ok(false),
     };
-    if config.force_new_cluster {
+    if is_forced {
         tracing::error!(
             file = %file.display(), offset, last_good_index, acknowledged_index,
             "acknowledged log entries are lost permanently: the new cluster starts without them"

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use openraft::RaftLogReader;
 
-use super::open::{Opened, check_identity, lock, open};
+use super::open::{Opened, Purpose, check_identity, lineage_not_written, lock, open};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::fatal::Fatal;
 use crate::flusher::{self, Checkpointer, Defragmenter, Flusher, Pace};
-use crate::force_new_cluster;
+use crate::force_new_cluster::{self, Forced};
 use crate::leases::Leases;
+use crate::lineage::OwnLineage;
 use crate::log_owner::LogOwner;
 use crate::log_store::LogStore;
 use crate::metrics::Counters;
@@ -33,7 +34,7 @@ pub(crate) struct RecoveredMember {
 pub(crate) async fn recover(config: &Config) -> Result<RecoveredMember, StartError> {
     let data_dir = Arc::new(lock(config).await?);
     check_identity(&data_dir, config.identity)?;
-    let opened = open(config, &data_dir).await?;
+    let opened = open(config, &data_dir, Purpose::Recover).await?;
     recover_opened(config, data_dir, opened).await
 }
 
@@ -42,7 +43,8 @@ pub(super) async fn recover_opened(
     data_dir: Arc<DataDir>,
     opened: Opened,
 ) -> Result<RecoveredMember, StartError> {
-    let Opened { state, log, recovered, bootstrap, healed, forced, removed_by_force } = opened;
+    let Opened { state, log, recovered, lineage, bootstrap, healed, forced, removed_by_force } = opened;
+    let lineage = Arc::new(OwnLineage::new(lineage, data_dir.clone()));
     let environment = config.surroundings.clone();
     let (wal, log_owner) = log.start(&environment);
     let fatal = Fatal::new();
@@ -71,8 +73,10 @@ pub(super) async fn recover_opened(
         log.bootstrap(entry).await.map_err(StartError::Replay)?;
     }
     let is_forced = forced.is_some();
-    if let Some(forced) = forced {
+    if let Some(forced) = forced.filter(Forced::removes_members) {
         forced.write(&log).await.map_err(StartError::Replay)?;
+        let first_state = state.read(|store, _| store.state_hash());
+        lineage.set(lineage.get().recovered(first_state)).map_err(lineage_not_written)?;
     }
     if healed {
         log.healed().await.map_err(StartError::Replay)?;
@@ -84,6 +88,7 @@ pub(super) async fn recover_opened(
     let mut machine = StateMachine {
         member_id: config.identity.member_id,
         state: state.clone(),
+        lineage,
         waiters: Waiters::new(),
         leases: Arc::new(Leases::new(config.lease_checkpoint_interval)),
         log,

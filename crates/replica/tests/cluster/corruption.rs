@@ -7,6 +7,7 @@ use redb::{ReadableTable, TableDefinition};
 use replica::{Config, Metrics, ScrubPace, StartError};
 use std::time::Duration;
 
+use crate::lineage::stops_as_diverged;
 use crate::rig::{Cluster, Node, eventually, get_here, put, try_put};
 
 const RECORDS: TableDefinition<u128, &[u8]> = TableDefinition::new("records");
@@ -58,6 +59,18 @@ async fn alarmed(cluster: &Cluster) -> Vec<AlarmMember> {
         (!alarms.is_empty()).then_some(alarms)
     })
     .await
+}
+
+#[tokio::test]
+async fn without_flags_a_member_that_differs_stops_for_good_and_the_others_go_on() {
+    let (mut cluster, victim) = with_difference(|_| {}).await;
+    cluster.launch(victim).await;
+    let reason = stops_as_diverged(&mut cluster, victim).await;
+    assert!(reason.contains("differs from that of a majority"), "{reason}");
+
+    let refused = Node::start(cluster.config(victim)).await.err().expect("refused");
+    assert!(matches!(refused, StartError::Inconsistent(_)), "{refused}");
+    put(cluster.handle(cluster.running()[0]), "a", "1").await;
 }
 
 #[tokio::test]

@@ -85,6 +85,25 @@ async fn a_survivor_goes_on_alone_with_all_it_has_and_grows_again() {
 }
 
 #[tokio::test]
+async fn a_flag_that_stays_removes_no_member_that_has_joined_since() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.publish(0).await;
+    cluster.kill(0).await;
+    let handle = force(&mut cluster, 0).await;
+    handle.add_member(vec![url(free_port())], true).await.unwrap();
+    cluster.kill(0).await;
+    assert_eq!(force(&mut cluster, 0).await.members().len(), 2);
+
+    // After a start without it, the flag is meant again.
+    cluster.kill(0).await;
+    let before = cluster.launch(0).await.lineage();
+    cluster.kill(0).await;
+    let handle = force(&mut cluster, 0).await;
+    assert_eq!(handle.members().len(), 1);
+    assert_ne!(handle.lineage(), before);
+}
+
+#[tokio::test]
 async fn a_single_member_with_a_damaged_log_can_be_forced_to_go_on_with_what_is_left() {
     let mut cluster = Cluster::start(1).await;
     put(cluster.handle(0), "kept", "1").await;

@@ -9,6 +9,7 @@ mod corruption;
 mod defragment;
 mod force;
 mod leases;
+mod lineage;
 mod load;
 mod lose;
 mod members;
