@@ -8,9 +8,10 @@ mod clusters;
 mod explain;
 pub(crate) mod past;
 pub(crate) mod rehearsal;
+pub(crate) mod repair;
 
 use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::clusters::{Background, Down, Format, Kubeconfig, KubeconfigAction, Lifetime};
 pub(crate) use self::explain::Explain;
+use crate::network::Host;
 use crate::pki::rotation::Key;
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
@@ -66,8 +68,10 @@ pub(crate) enum Command {
     Member(Member),
     /// Print a script that prepares a machine's kubelet for joining the cluster: `binnacle node-config | ssh NODE sh`
     NodeConfig(NodeConfig),
-    /// Check the members, their disks, clocks and certificates, and the webhooks; say what to do about each problem
+    /// Compare the members' data and settings, check disks, clocks, certificates and webhooks, and say what to do
     Doctor(Doctor),
+    /// After the loss of most members: make this machine's stopped member a cluster of one. Says first what may be lost
+    Recover(repair::Recover),
     /// List, verify and restore the continuous backup of --backup-to
     #[command(subcommand)]
     Backup(past::Backup),
@@ -86,7 +90,8 @@ pub(crate) enum Command {
     /// Show members, nodes, pods and the latest changes in the terminal, live
     Top(Top),
     /// Run the store alone; takes etcd's flags (also when started under the name `etcd`).
-    /// `store restore SNAPSHOT` makes a data directory from an etcd snapshot, with etcdutl's flags
+    /// `store restore SNAPSHOT` makes a data directory from an etcd snapshot, with etcdutl's flags.
+    /// `store recover` is `recover` for a member with these flags
     #[command(disable_help_flag = true)]
     Store(Forwarded),
     /// Run the API server alone; takes kube-apiserver's flags (also as `kube-apiserver`)
@@ -139,7 +144,7 @@ pub(crate) struct Up {
     /// Simulated nodes: they keep their Lease and move pods to Running [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
     pub(crate) nodes: Option<u32>,
-    /// Addresses of Services: a CIDR, or one of each IP family [default: 10.0.0.0/16]
+    /// Addresses of Services: a CIDR, or one of each IP family [default: 10.0.0.0/16, unless the machine is in it]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one [default: *]
@@ -157,15 +162,15 @@ pub(crate) struct Up {
     /// Where the store listens for peers; 0 is a free port [default: 127.0.0.1:2380]
     #[arg(long, value_parser = address)]
     pub(crate) peer: Option<SocketAddr>,
-    /// The IP address at which other machines reach this one. All ports then listen beyond loopback, with TLS.
-    /// For an `up` that runs already: `binnacle member advertise IP`
-    #[arg(long, value_name = "IP", value_parser = own_address)]
-    pub(crate) advertise: Option<IpAddr>,
+    /// The IP address or DNS name at which other machines reach this one. All ports then listen beyond loopback, with
+    /// TLS. For an `up` that runs already: `binnacle member advertise IP`
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) advertise: Option<Host>,
     /// Become a member of the control plane whose API server has this URL. A folder that has joined ignores it
     #[arg(long, value_name = "URL", conflicts_with = "encrypt_secrets")]
     pub(crate) join: Option<String>,
-    /// For --join, as printed by `up --advertise` or `member token`
-    #[arg(long, env = "BINNACLE_TOKEN", hide_env_values = true)]
+    /// For --join, as printed by `up --advertise` or `member token`. The program takes it out of its command line
+    #[arg(long, env = crate::machines::token::VARIABLE, hide_env_values = true)]
     pub(crate) token: Option<String>,
     /// Encrypt Secrets in the store, with a key in the folder. Members that join later get the key
     #[arg(long)]
@@ -295,9 +300,9 @@ pub(crate) enum MemberAction {
     List,
     /// Let other machines reach a running `up`, as its --advertise would, and print the command with which two join
     Advertise {
-        /// An address of the machine on which `up` runs
-        #[arg(value_name = "IP", value_parser = own_address)]
-        address: IpAddr,
+        /// An IP address or DNS name of the machine on which `up` runs
+        #[arg(value_name = "ADDRESS")]
+        address: Host,
     },
     /// Print the command with which another machine joins
     Token {
@@ -319,8 +324,10 @@ pub(crate) enum MemberAction {
         #[arg(id = "member", value_name = "NAME")]
         name: String,
     },
-    /// Remove the member of the current context: on a machine of the control plane, that machine's
+    /// Remove the member of this machine
     Leave,
+    /// Set the data of this machine's stopped member aside, so that it gets that of the others, or can join anew
+    Reset(repair::Stopped),
 }
 
 /// One member of `local-cluster`, which starts it.
@@ -395,7 +402,7 @@ pub(crate) enum ValueError {
     Address(std::io::Error),
     #[error("the name has no address")]
     NoAddress,
-    #[error("must be one IP address of this machine, such as 10.0.0.1")]
+    #[error("must be one IP address of this machine, such as 10.0.0.1, or its DNS name")]
     OwnAddress,
     #[error("neither a host name nor an address")]
     HostName,
@@ -423,13 +430,6 @@ fn address(text: &str) -> Result<SocketAddr, ValueError> {
     let mut found: Vec<SocketAddr> = text.to_socket_addrs().map_err(ValueError::Address)?.collect();
     found.sort_by_key(SocketAddr::is_ipv6); // `localhost` is 127.0.0.1 to most clients
     found.first().copied().ok_or(ValueError::NoAddress)
-}
-
-fn own_address(text: &str) -> Result<IpAddr, ValueError> {
-    let address = text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    address
-        .filter(|address| !address.is_unspecified() && !address.is_multicast())
-        .ok_or(ValueError::OwnAddress)
 }
 
 fn page_address(text: &str) -> Result<PageAddress, ValueError> {

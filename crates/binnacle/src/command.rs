@@ -13,7 +13,7 @@ use tracing::Level;
 
 use crate::cli::{Cli, Command, Member};
 use crate::logging::{self, Format};
-use crate::{clusters, detach, envtest, route, user_kubeconfig};
+use crate::{clusters, detach, envtest, recover, route, user_kubeconfig};
 use crate::{explain, local_cluster, machines, manual, member, restore, shell, status_page, top, up};
 
 /// Names of replaced programs under which the binary can be started, and the subcommand for each.
@@ -44,6 +44,11 @@ pub fn main() -> ExitCode {
         }
         error.exit()
     });
+    if let Command::Up(options) = &cli.command
+        && let Some(token) = &options.token
+    {
+        machines::token::hide(token, &words);
+    }
     match cli.command {
         Command::Up(options) if detach::is_wanted(&options.lifetime.background) => block_on(detach::run()),
         Command::LocalCluster(options) if detach::is_wanted(&options.background) => block_on(detach::run()),
@@ -69,6 +74,7 @@ pub fn main() -> ExitCode {
         Command::Member(options) => block_on(machines::commands::run(options)),
         Command::NodeConfig(options) => block_on(machines::node_config::run(options)),
         Command::Doctor(options) => block_on(machines::doctor::run(options)),
+        Command::Recover(options) => block_on(up::repair::recover(options)),
         Command::Backup(options) => block_on(crate::backups::run(options)),
         Command::History(options) => block_on(crate::history::show(options)),
         Command::Undelete(options) => block_on(crate::history::undelete(options)),
@@ -79,6 +85,9 @@ pub fn main() -> ExitCode {
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "gateway") => {
             let arguments = forwarded.arguments.into_iter().skip(1).collect();
             store::proxy::main(arguments, || logging::install(Format::Json, Level::INFO))
+        }
+        Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "recover") => {
+            block_on(recover::store(&forwarded.arguments[1..]))
         }
         Command::Store(forwarded) => store::command::main(forwarded.arguments, logging::install_for_store),
         Command::Apiserver(forwarded) => match envtest::clients() {

@@ -3,13 +3,16 @@
 //! Invariant: a flag has its effect, causes the warning of its own program, or is refused. Not here: what `up` sets
 //! itself (member/settings.rs).
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use apimachinery::version::Release;
 use serde_json::{Map, Value};
 use tracing::warn;
+
+use crate::machines::agreed::Agreed;
 
 /// Flags that `up` sets or cannot honour, by the beginnings of their names, and what to do instead.
 type Refused = &'static [(&'static [&'static str], &'static str)];
@@ -92,6 +95,10 @@ const PATHS: &[&str] = &["-file", "-path", "config", "-authority"];
 #[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) release: Release,
+    pub(crate) file: Option<PathBuf>,
+    /// Of the settings on which members must agree: those in the file, and those that the cluster has supplied.
+    pub(crate) given: Agreed,
+    pub(crate) inherited: Agreed,
     pub(crate) apiserver: apiserver::Config,
     /// Names of the API server's flags in the file.
     pub(crate) apiserver_flags: Vec<String>,
@@ -105,6 +112,9 @@ impl Parts {
     pub(crate) fn of(release: Release) -> Parts {
         Parts {
             release,
+            file: None,
+            given: Agreed::default(),
+            inherited: Agreed::default(),
             apiserver: apiserver::Config::emulating(release),
             apiserver_flags: Vec::new(),
             store: store::Config::new("", ""),
@@ -113,10 +123,17 @@ impl Parts {
         }
     }
 
-    pub(crate) fn read(path: &Path, release: Release) -> Result<Parts> {
-        let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        Parts::parse(&bytes, path.parent().unwrap_or(path), release)
-            .with_context(|| path.display().to_string())
+    pub(crate) fn read(path: Option<&Path>, release: Release, of_cluster: &Agreed) -> Result<Parts> {
+        let Some(path) = path else {
+            return Parts::parse(&[], Path::new(""), release, of_cluster)
+                .context("cannot use the settings of the cluster; override them with --config");
+        };
+
+        let bytes = std::fs::read(path).with_context(|| {
+            format!("cannot read {} (--config /dev/null starts without a file)", path.display())
+        })?;
+        let parts = Parts::parse(&bytes, path.parent().unwrap_or(path), release, of_cluster);
+        Ok(Parts { file: Some(path.to_owned()), ..parts.with_context(|| path.display().to_string())? })
     }
 
     pub(crate) fn has_apiserver_flag(&self, name: &str) -> bool {
@@ -124,23 +141,44 @@ impl Parts {
     }
 
     /// Relative paths begin at `folder`.
-    fn parse(bytes: &[u8], folder: &Path, release: Release) -> Result<Parts> {
+    fn parse(bytes: &[u8], folder: &Path, release: Release, of_cluster: &Agreed) -> Result<Parts> {
         let (sections, duplicates) = yaml::decode(bytes)?;
         if let Some(duplicate) = duplicates.first() {
             bail!("{duplicate}");
         }
+
         let mut parts = Parts::of(release);
+        let mut by_section: BTreeMap<String, Vec<Flag>> = BTreeMap::new();
         for (section, flags) in members(sections).context("the file must be a map of sections")? {
             let flags = members(flags).with_context(|| format!("{section} must be a map of flags"))?;
             let flags: Result<Vec<_>> =
                 flags.into_iter().map(|(name, value)| flag(&name, value, folder)).collect();
-            let read = flags.and_then(|flags| match section.as_str() {
+            let flags = flags.with_context(|| section.clone())?;
+            for flag in &flags {
+                parts.given.set(&section, &flag.name, &flag.values.join(","));
+            }
+            by_section.insert(section, flags);
+        }
+
+        for (section, name, value) in of_cluster.of_config() {
+            let flags = by_section.entry(section.to_owned()).or_default();
+            if flags.iter().all(|flag| flag.name != name) {
+                flags.push(Flag {
+                    name: name.to_owned(),
+                    values: value.split(',').map(str::to_owned).collect(),
+                });
+                parts.inherited.set(section, name, value);
+            }
+        }
+
+        for (section, flags) in by_section {
+            let read = match section.as_str() {
                 "apiserver" => parts.read_apiserver(&flags),
                 "store" => parts.read_store(&flags),
                 "scheduler" => parts.read_scheduler(&flags),
                 "controllers" => parts.read_controllers(&flags),
-                _ => bail!("no such section; there are apiserver, store, scheduler and controllers"),
-            });
+                _ => Err(anyhow!("no such section; there are apiserver, store, scheduler and controllers")),
+            };
             read.context(section)?;
         }
         Ok(parts)
@@ -244,7 +282,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Parts, String> {
-        Parts::parse(text.as_bytes(), Path::new("/etc/binnacle"), Release::DEFAULT)
+        Parts::parse(text.as_bytes(), Path::new("/etc/binnacle"), Release::DEFAULT, &Agreed::default())
             .map_err(|error| format!("{error:#}"))
     }
 

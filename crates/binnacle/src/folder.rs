@@ -6,6 +6,7 @@
 //! flags.json      of `up`: its other flags
 //! copy.json       of `up --from`: marks the cluster as a copy
 //! joined.json     of `up --join`: the name of this member, and the members of the cluster when it joined
+//! cluster.json    of a member that other machines reach: the cluster record (machines/record.rs)
 //! admin.kubeconfig, pki/, audit.log
 //! data/           of `up`: the store's data directory
 //! m1/ m2/ ...     of `local-cluster`: a member's log, the id of its last process in `pid`, and data/
@@ -15,19 +16,26 @@
 //! Invariant: nothing is written before the folder is locked, its layout fits the command, and the ports are
 //! reserved.
 
-use std::fs::{self, File, Permissions, TryLockError};
+mod files;
+mod foreign;
+
+use std::fs::{self, File, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use apimachinery::cidr::ServiceRanges;
+use apimachinery::cidr::{Range, ServiceRanges};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::files::{Durability, remove, set_aside, write_atomically};
+use crate::network;
 use crate::shell::{program, quoted_path};
 
-const SERVICE_RANGE: &str = "10.0.0.0/16";
+/// The default of `up --dir`.
+pub(crate) const DEFAULT: &str = "binnacle-data";
+/// That of the package's unit.
+pub(crate) const PACKAGED: &str = "/var/lib/binnacle";
 /// Of a folder that has data and remembers no range.
 pub(crate) const EARLIER_SERVICE_RANGE: &str = "10.0.0.0/24";
 
@@ -57,17 +65,20 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Remembers the ranges of the flag, or the default of the folder at `path`, and returns them.
+    /// Remembers the ranges of the flag, or the default of the folder at `path`, and returns them. A new cluster
+    /// avoids `networks`.
     pub(crate) fn choose_service_ranges(
         &mut self,
         flag: Option<&ServiceRanges>,
         path: &Path,
+        networks: &[Range],
     ) -> Result<ServiceRanges> {
         if let Some(flag) = flag {
             self.service_ranges = flag.to_string();
         } else if self.service_ranges.is_empty() {
             let has_data = has_single_member(path) || members_in(path) > 0;
-            self.service_ranges = if has_data { EARLIER_SERVICE_RANGE } else { SERVICE_RANGE }.to_owned();
+            self.service_ranges =
+                if has_data { EARLIER_SERVICE_RANGE } else { network::service_range(networks)? }.to_owned();
         }
         self.service_ranges.parse().context("settings.json is damaged; give --service-cluster-ip-range again")
     }
@@ -77,6 +88,7 @@ impl Settings {
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
+    durability: Durability,
     _lock: File,
 }
 
@@ -90,12 +102,13 @@ impl Folder {
         reserve: impl FnOnce() -> Result<T>,
     ) -> Result<(Folder, T)> {
         refuse_other_layout(path, layout)?;
+        foreign::refuse(path)?;
         if path.exists() {
             let folder = Folder::lock(path)?;
             return Ok((folder, reserve()?));
         }
         let ports = reserve()?;
-        fs::create_dir_all(path).with_context(|| {
+        Durability::Synced.create_dir(path).with_context(|| {
             format!("cannot create the folder {}; choose another one with --dir", path.display())
         })?;
         Ok((Folder::lock(path)?, ports))
@@ -131,7 +144,11 @@ impl Folder {
         lock.rewind()?;
         writeln!(lock, "{}", std::process::id())?;
         let path = path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?;
-        Ok(Folder { path, _lock: lock })
+        Ok(Folder { path, durability: Durability::Synced, _lock: lock })
+    }
+
+    pub(crate) fn with_durability(self, durability: Durability) -> Folder {
+        Folder { durability, ..self }
     }
 
     /// Absolute, so that printed commands work in any directory.
@@ -149,42 +166,10 @@ impl Folder {
         self.write_json("settings.json", settings)
     }
 
-    /// Makes the settings as durable as the data. A member of several cannot start without them.
-    pub(crate) fn sync(&self) -> Result<()> {
-        let files = fs::read_dir(&self.path)?.filter_map(|entry| Some(entry.ok()?.path()));
-        sync(
-            files.filter(|path| path.extension().is_some_and(|end| end == "json")).chain([self.path.clone()]),
-        )
-    }
-
     pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> Result<()> {
         let path = self.path.join(name);
-        write_atomically(&path, &serde_json::to_vec(value)?, 0o644)
+        self.durability.write(&path, &serde_json::to_vec(value)?, 0o644)
     }
-}
-
-/// Syncs those of these files and folders that exist.
-pub(crate) fn sync(paths: impl Iterator<Item = PathBuf>) -> Result<()> {
-    for path in paths.filter(|path| path.exists()) {
-        let synced = File::open(&path).and_then(|file| file.sync_all());
-        synced.with_context(|| format!("cannot sync {}", path.display()))?;
-    }
-    Ok(())
-}
-
-/// Readers see the old content or the new one.
-pub(crate) fn write_atomically(path: &Path, content: &[u8], mode: u32) -> Result<()> {
-    if fs::read(path).is_ok_and(|old| old == content) {
-        return Ok(());
-    }
-    let write = || {
-        let folder = path.parent().unwrap_or(Path::new("."));
-        let mut file =
-            tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
-        file.write_all(content)?;
-        file.persist(path).map(drop).map_err(|error| error.error)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// `None` if the folder has no such file.
@@ -235,6 +220,12 @@ fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
 
 pub(crate) fn has_single_member(path: &Path) -> bool {
     path.join("data").exists() || path.join("member").exists()
+}
+
+/// Unlike `has_single_member`, false for a data directory that was emptied.
+pub(crate) fn has_data(path: &Path) -> bool {
+    let files = ["data/member", "data/binnacle", "member"].map(|name| fs::read_dir(path.join(name)));
+    files.into_iter().flatten().flatten().flatten().any(|file| file.file_name() != "lock")
 }
 
 /// Number of members: the highest one with data in the folder.
@@ -307,7 +298,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let choose = |settings: &mut Settings, flag: Option<&str>| {
             let flag = flag.map(|text| text.parse().unwrap());
-            settings.choose_service_ranges(flag.as_ref(), dir.path()).unwrap().to_string()
+            settings.choose_service_ranges(flag.as_ref(), dir.path(), &[]).unwrap().to_string()
         };
         let mut new = Settings::default();
         assert_eq!(choose(&mut new, None), "10.0.0.0/16");

@@ -4,14 +4,28 @@ use std::path::{Path, PathBuf};
 
 use kubeclient::{Endpoint, KubeConfig, KubeConfigError};
 
-/// The kubeconfig that `binnacle up` writes, if it was started in the current folder.
-const OF_UP: &str = "binnacle-data/admin.kubeconfig";
+use crate::folder;
 
-/// The given file, else those in `KUBECONFIG`, else that of `binnacle up`, else `~/.kube/config`.
+/// In the folder of `up`.
+pub(crate) const FILE: &str = "admin.kubeconfig";
+
+/// The given file, else those in `KUBECONFIG`, else that of an `up` in the current folder, else `~/.kube/config`, else
+/// that of the package's unit.
 pub(crate) fn find(given: Option<&Path>) -> Result<KubeConfig, KubeConfigError> {
-    let of_up = PathBuf::from(OF_UP);
-    let uses_default = given.is_none() && std::env::var_os("KUBECONFIG").is_none() && of_up.exists();
-    KubeConfig::find(if uses_default { Some(&of_up) } else { given })
+    if given.is_some() || std::env::var_os("KUBECONFIG").is_some() {
+        return KubeConfig::find(given);
+    }
+
+    let has_own = std::env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
+    let of_member = of_this_machine().filter(|path| path.starts_with(folder::DEFAULT) || !has_own);
+    KubeConfig::find(of_member.as_deref())
+}
+
+/// A file that this account may not look at counts, so that the error says so.
+pub(crate) fn of_this_machine() -> Option<PathBuf> {
+    let of_up = Path::new(folder::DEFAULT).join(FILE);
+    let packaged = Path::new(folder::PACKAGED).join(FILE);
+    if of_up.exists() { Some(of_up) } else { packaged.try_exists().unwrap_or(true).then_some(packaged) }
 }
 
 /// The server of the context. Without one: that of the current context, and then the other members.

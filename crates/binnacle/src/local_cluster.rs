@@ -62,8 +62,11 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let mut ports = Ports::new(&options, settings.members, peer_ports, !is_new)?;
     let (folder, reserved) = Folder::claim(&options.dir, Layout::Cluster, || ports.reserve())?;
     settings.nodes = options.nodes.unwrap_or(settings.nodes);
-    let service_ranges =
-        settings.choose_service_ranges(options.service_cluster_ip_range.as_ref(), folder.path())?;
+    let service_ranges = settings.choose_service_ranges(
+        options.service_cluster_ip_range.as_ref(),
+        folder.path(),
+        &crate::network::own_networks(),
+    )?;
     settings.peer_ports = ports.0[2].addresses.iter().map(SocketAddr::port).collect();
     settings.name = options.background.name.clone().or(settings.name);
     folder.remember(&settings)?;

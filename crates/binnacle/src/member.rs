@@ -9,6 +9,7 @@ mod certificates;
 mod live;
 mod membership;
 mod settings;
+mod store_thread;
 mod usable;
 mod workers;
 
@@ -22,9 +23,11 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-pub(crate) use self::certificates::{issue_admin, write_kubeconfig};
+pub(crate) use self::certificates::{issue_admin, issue_store, write_kubeconfig};
 pub(crate) use self::live::{Live, RELOAD_TIME};
-pub(crate) use self::settings::{Plan, local_store};
+pub(crate) use self::settings::{Plan, local_store, store_settings, store_tls};
+use self::store_thread::{StoreThread, start_store};
+pub(crate) use self::store_thread::{Unfit, open_store};
 use self::workers::Workers;
 use crate::cli::MemberProcess;
 use crate::config_file::Parts;
@@ -162,15 +165,12 @@ impl Running {
             }
         };
         let service = Service {
-            name: plan.name.clone(),
+            plan: plan.clone(),
+            dir: log_dir.to_owned(),
             roster: roster.clone(),
             pki: pki.clone(),
             store: watch::Sender::new(own_store(&plan, certificates)),
             changes: Changes::default(),
-            data_dir: plan.data_dir.clone(),
-            service_ranges: plan.service_ranges.clone(),
-            simulated_nodes: plan.simulated_nodes,
-            release: plan.parts.release,
         };
         api.serve_history(Box::new(crate::past::OwnHistory(roster.past.history().clone())));
         let live = Live::new(plan.clone(), controllers, service.mount(&api), &api, &serving);
@@ -234,86 +234,13 @@ impl Running {
         self.shutdown.cancel();
         let store = self.store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")));
         self.workers.stop().await;
-        first_failure.and(store)
+        // Other parts fail when the store has.
+        store.and(first_failure)
     }
 }
 
 fn own_store(plan: &Plan, certificates: certificates::Certificates) -> OwnStore {
     OwnStore { url: plan.own_store_url(), certificate: certificates.store.map(|(_, files)| files) }
-}
-
-/// Receivers for notifications from the store's thread.
-struct StoreThread {
-    /// Sent when the store is ready.
-    started: oneshot::Receiver<Result<Roster>>,
-    /// The result, sent when the thread ends.
-    ended: oneshot::Receiver<Result<()>>,
-}
-
-/// Runs the store on a thread of its own.
-fn start_store(
-    plan: &Plan,
-    config: store::Config,
-    shutdown: CancellationToken,
-    ended: CancellationToken,
-) -> Result<StoreThread> {
-    let advertised = plan.advertised.map(|_| plan.peer_url());
-    let backup = plan.backup.clone();
-    let (started_sender, started) = oneshot::channel();
-    let (ended_sender, store_ended) = oneshot::channel();
-    std::thread::Builder::new().name("store".to_owned()).spawn(move || {
-        let _guard = ended.drop_guard();
-        let result = run_store(config, backup, advertised, shutdown, started_sender);
-        drop(ended_sender.send(result));
-    })?;
-    Ok(StoreThread { started, ended: store_ended })
-}
-
-fn run_store(
-    config: store::Config,
-    backup: Option<backup::Settings>,
-    advertised_peer_url: Option<String>,
-    shutdown: CancellationToken,
-    started: oneshot::Sender<Result<Roster>>,
-) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async move {
-        let store = match open_store(config, backup, &shutdown).await {
-            Ok(store) => store,
-            Err(error) => {
-                drop(started.send(Err(error.into())));
-                return Ok(());
-            }
-        };
-        let handle = store.handle();
-        tokio::select! {
-            biased;
-            () = shutdown.cancelled() => {}
-            _ = handle.fatal() => {}
-            settled = membership::settle(&store, advertised_peer_url) => {
-                drop(started.send(settled.map(|()| Roster::of(&store))));
-            }
-        }
-        store.stopped().await.map_err(Into::into)
-    })
-}
-
-pub(crate) async fn open_store(
-    mut config: store::Config,
-    backup: Option<backup::Settings>,
-    shutdown: &CancellationToken,
-) -> Result<store::Store, store::StartError> {
-    match store::start_with_backup(config.clone(), backup.clone(), shutdown.clone()).await {
-        // Restored data, or data written with another peer port, belongs to a cluster with other ids. A single member
-        // continues with those ids.
-        Err(store::StartError::Bootstrap(store::BootstrapError::OtherCluster { .. }))
-            if config.initial_cluster.len() == 1 =>
-        {
-            config.initial_cluster_state = store::ClusterState::Existing;
-            store::start_with_backup(config, backup, shutdown.clone()).await
-        }
-        started => started,
-    }
 }
 
 /// An in-process client of the API server that acts as `user`. Warnings are about users' objects, and are for them.

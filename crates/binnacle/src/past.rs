@@ -136,7 +136,7 @@ pub(crate) fn restore_files(dir: &Path, files: &Files) -> Result<()> {
     for (name, text) in [SETTINGS, FLAGS].iter().filter_map(|name| files.get_key_value(*name)) {
         write_atomically(&dir.join(name), text.as_bytes(), 0o644)?;
     }
-    folder::sync([SETTINGS, FLAGS, ""].iter().map(|name| dir.join(name)))
+    Ok(())
 }
 
 /// The history of the store in this process.

@@ -6,7 +6,8 @@
 //!   key, or was signed by another CA.
 //! - Only a rotation replaces the CA, because clients have copies of it. Administrators may install their own CA, also
 //!   an intermediate one, before the first start.
-//! - Keys are written with mode 0600.
+//! - Keys are written with mode 0600. The key of a CA is never overwritten, except by a rotation.
+//! - `SHARED_FILES` are synced. Every start checks the other files, and makes them again from those.
 //!
 //! Not here: verifying certificates (apiserver's authn), kubeconfig files (kubeclient).
 
@@ -35,7 +36,7 @@ use rustls::server::WebPkiClientVerifier;
 use serde_json::json;
 
 use self::rotation::Key;
-use crate::folder::{self, write_atomically};
+use crate::folder::Durability;
 
 const CA_NAME: &str = "binnacle-ca";
 const FRONT_PROXY_CA_NAME: &str = "binnacle-front-proxy-ca";
@@ -75,6 +76,7 @@ pub(crate) struct Pki {
     root: PathBuf,
     /// Held while files that belong together are read or written. The three CAs share it.
     lock: Arc<Mutex<()>>,
+    durability: Durability,
 }
 
 /// The subject of a leaf certificate.
@@ -97,7 +99,11 @@ pub(crate) struct KeyPairFiles {
 impl Pki {
     /// Opens the folder and creates a CA if it has none.
     pub(crate) fn open_or_create(dir: &Path) -> Result<Pki> {
-        let pki = Pki { dir: dir.to_owned(), root: dir.to_owned(), lock: Arc::default() };
+        Pki::open_with(dir, Durability::Synced)
+    }
+
+    pub(crate) fn open_with(dir: &Path, durability: Durability) -> Result<Pki> {
+        let pki = Pki { dir: dir.to_owned(), root: dir.to_owned(), lock: Arc::default(), durability };
         Key::ALL.into_iter().try_for_each(|key| pki.install(key))?;
         pki.with_ca(dir, CA_NAME)
     }
@@ -106,7 +112,7 @@ impl Pki {
     /// that no client's certificate can pass for that of a proxy.
     pub(crate) fn front_proxy(&self) -> Result<Pki> {
         let dir = self.dir.join(FRONT_PROXY_DIR);
-        if !dir.join("ca.crt").exists() {
+        if !dir.join("ca.key").exists() {
             // Members that share the folder may start at the same time: the first complete CA gets the name.
             let own = self.dir.join(format!("{FRONT_PROXY_DIR}.{}", std::process::id()));
             self.with_ca(&own, FRONT_PROXY_CA_NAME)?;
@@ -114,6 +120,7 @@ impl Pki {
                 fs::remove_dir_all(&own)?;
                 ensure!(dir.join("ca.crt").exists(), "cannot write {}: {error}", dir.display());
             }
+            self.durability.sync_name(&dir)?;
         }
         self.with_ca(&dir, FRONT_PROXY_CA_NAME)
     }
@@ -121,6 +128,10 @@ impl Pki {
     /// The CA of the store's members and clients. It is separate: a client of the store passes no authorization.
     pub(crate) fn store(&self) -> Result<Pki> {
         self.with_ca(&self.dir.join(STORE_DIR), STORE_CA_NAME)
+    }
+
+    pub(crate) fn durability(&self) -> Durability {
+        self.durability
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -138,8 +149,7 @@ impl Pki {
         let resource =
             json!({"resources": ["secrets"], "providers": [{"secretbox": {"keys": keys}}, {"identity": {}}]});
         let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": [resource]});
-        write_private(&self.encryption_file(), &format!("{file:#}\n"))?;
-        self.sync()
+        write(self.durability, &self.encryption_file(), &format!("{file:#}\n"))
     }
 
     /// The keys that a new member needs, by the names of their files.
@@ -154,19 +164,12 @@ impl Pki {
         for (name, text) in SHARED_FILES.iter().filter_map(|name| Some((name, files.get(*name)?))) {
             let path = dir.join(name);
             let folder = path.parent().unwrap_or(dir);
-            fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-            write_shared(&path, text)?;
+            Durability::Synced
+                .create_dir(folder)
+                .with_context(|| format!("cannot create {}", folder.display()))?;
+            write(Durability::Synced, &path, text)?;
         }
-        let pki = Pki::open_or_create(dir)?;
-        pki.sync()?;
-        Ok(pki)
-    }
-
-    /// For keys that cannot be made again.
-    pub(crate) fn sync(&self) -> Result<()> {
-        folder::sync(
-            SHARED_FILES.iter().chain(&[FRONT_PROXY_DIR, STORE_DIR, ""]).map(|name| self.dir.join(name)),
-        )
+        Pki::open_or_create(dir)
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
@@ -174,15 +177,21 @@ impl Pki {
     }
 
     fn with_ca(&self, dir: &Path, common_name: &str) -> Result<Pki> {
-        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        self.durability.create_dir(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let (certificate_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
         if !certificate_path.exists() {
-            let key = KeyPair::generate()?;
-            let certificate = ca_params(common_name)?.self_signed(&key)?;
-            write_private(&key_path, &key.serialize_pem())?;
-            write_public(&certificate_path, &certificate.pem())?;
+            if !fs::metadata(&key_path).is_ok_and(|key| key.len() > 0) {
+                write(self.durability, &key_path, &KeyPair::generate()?.serialize_pem())?;
+            }
+            let certificate = ca_params(common_name)?.self_signed(&read_key(&key_path)?)?;
+            write(self.durability, &certificate_path, &certificate.pem())?;
         }
-        let pki = Pki { dir: dir.to_owned(), root: self.root.clone(), lock: self.lock.clone() };
+        let pki = Pki {
+            dir: dir.to_owned(),
+            root: self.root.clone(),
+            lock: self.lock.clone(),
+            durability: self.durability,
+        };
         pki.issuer()?;
         Ok(pki)
     }
@@ -190,8 +199,7 @@ impl Pki {
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {
         let (certificate_path, key_path) = (self.dir.join("ca.crt"), self.dir.join("ca.key"));
         let ca_pem = read(&certificate_path)?;
-        let key = KeyPair::from_pem(&read(&key_path)?)
-            .with_context(|| format!("{} is not a private key", key_path.display()))?;
+        let key = read_key(&key_path)?;
         check_time(&certificate_path, &ca_pem)?;
         Issuer::from_ca_cert_pem(&ca_pem, key)
             .with_context(|| format!("{} is not a CA certificate", certificate_path.display()))
@@ -206,14 +214,18 @@ impl Pki {
     /// Updates and returns a file with the trust anchor and, during a rotation, the other CA.
     pub(crate) fn trusted(&self) -> Result<PathBuf> {
         let (path, _locked) = (self.dir.join("trusted.crt"), self.lock());
-        write_public(&path, &self.with_other(Key::Ca, &self.trust_anchor())?)?;
+        write(Durability::Unsynced, &path, &self.with_other(Key::Ca, &self.trust_anchor())?)?;
         Ok(path)
     }
 
     /// The same for the keys of service account tokens.
     pub(crate) fn trusted_service_account_keys(&self) -> Result<PathBuf> {
         let (path, _locked) = (self.dir.join("sa-trusted.key"), self.lock());
-        write_private(&path, &self.with_other(Key::ServiceAccountKey, &self.service_account_key()?)?)?;
+        write(
+            Durability::Unsynced,
+            &path,
+            &self.with_other(Key::ServiceAccountKey, &self.service_account_key()?)?,
+        )?;
         Ok(path)
     }
 
@@ -237,9 +249,10 @@ impl Pki {
         let path = self.dir.join("sa.key");
         if !path.exists() {
             let own = self.dir.join(format!("sa.key.{}", std::process::id()));
-            write_private(&own, &KeyPair::generate()?.serialize_pem())?;
+            write(self.durability, &own, &KeyPair::generate()?.serialize_pem())?;
             let linked = fs::hard_link(&own, &path);
             fs::remove_file(&own)?;
+            self.durability.sync_name(&path)?;
             if !path.exists() {
                 linked.with_context(|| format!("cannot write {}", path.display()))?;
             }
@@ -259,13 +272,17 @@ impl Pki {
         }
         let key = KeyPair::generate()?;
         let certificate = leaf_params(identity)?.signed_by(&key, &self.issuer()?)?;
-        write_private(&files.key, &key.serialize_pem())?;
+        write(Durability::Unsynced, &files.key, &key.serialize_pem())?;
         // A machine that joins learns the CA from the handshake.
         let anchors = match identity.dns_names.is_empty() {
             true => String::new(),
             false => self.with_other(Key::Ca, &self.trust_anchor())?,
         };
-        write_public(&files.certificate, &format!("{}{}{anchors}", certificate.pem(), self.chain_pem()?))?;
+        write(
+            Durability::Unsynced,
+            &files.certificate,
+            &format!("{}{}{anchors}", certificate.pem(), self.chain_pem()?),
+        )?;
         Ok(files)
     }
 
@@ -307,11 +324,12 @@ fn check_time(path: &Path, pem: &str) -> Result<()> {
     let validity = certificate.validity();
     ensure!(
         validity.is_valid(),
-        "{} is valid from {} to {}, which is not now; set the clock, or delete the folder {} to get new certificates",
+        "{} is valid from {} to {}, but the clock of this machine says {:.0}; set the clock. If it is right, see \
+         \"The clock is wrong\" in docs/disaster-recovery.md",
         path.display(),
         validity.not_before,
         validity.not_after,
-        path.parent().unwrap_or(path).display()
+        jiff::Timestamp::now()
     );
     Ok(())
 }
@@ -361,18 +379,14 @@ fn read(path: &Path) -> Result<String> {
     fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// Writes a file that only its owner may read.
-pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
-    write_atomically(path, text.as_bytes(), 0o600)
+fn read_key(path: &Path) -> Result<KeyPair> {
+    KeyPair::from_pem(&read(path)?).with_context(|| format!("{} is not a private key", path.display()))
 }
 
-fn write_shared(path: &Path, text: &str) -> Result<()> {
+/// Only the owner may read the file, unless it holds certificates.
+fn write(durability: Durability, path: &Path, text: &str) -> Result<()> {
     let is_public = path.extension().is_some_and(|end| end == "crt");
-    if is_public { write_public(path, text) } else { write_private(path, text) }
-}
-
-fn write_public(path: &Path, text: &str) -> Result<()> {
-    write_atomically(path, text.as_bytes(), 0o644)
+    durability.write(path, text.as_bytes(), if is_public { 0o644 } else { 0o600 })
 }
 
 #[cfg(test)]
@@ -443,6 +457,7 @@ mod tests {
         let third = issue(&pki, &[loopback]);
         assert_ne!(later, third, "the key was another one");
         fs::remove_file(dir.path().join("ca.crt")).unwrap();
+        fs::remove_file(dir.path().join("ca.key")).unwrap();
         let replaced = Pki::open_or_create(dir.path()).unwrap();
         assert_ne!(third, issue(&replaced, &[loopback]), "another CA had signed it");
     }
@@ -470,7 +485,11 @@ mod tests {
         fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
         fs::write(dir.path().join("ca.key"), key.serialize_pem()).unwrap();
         let error = Pki::open_or_create(dir.path()).err().unwrap().to_string();
-        assert!(error.contains("which is not now; set the clock, or delete the folder"), "{error}");
+        assert!(error.contains("set the clock") && !error.contains("delete"), "{error}");
+
+        fs::remove_file(dir.path().join("ca.crt")).unwrap();
+        Pki::open_or_create(dir.path()).unwrap();
+        assert_eq!(read(&dir.path().join("ca.key")).unwrap(), key.serialize_pem(), "the key stays");
     }
 
     #[test]

@@ -155,7 +155,6 @@ impl Rehearsal {
 
 impl Mark {
     fn write(&self, dir: &Path) -> Result<()> {
-        folder::write_atomically(&dir.join(FILE), &serde_json::to_vec(self)?, 0o644)?;
-        folder::sync([dir.join(FILE), dir.to_owned()].into_iter())
+        folder::write_atomically(&dir.join(FILE), &serde_json::to_vec(self)?, 0o644)
     }
 }

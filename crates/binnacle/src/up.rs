@@ -4,31 +4,41 @@
 //! any terminal. The folder does not change before it is locked and the ports are reserved.
 
 mod changes;
+mod checks;
 mod flags;
+mod joining;
+mod recording;
+pub(crate) mod repair;
 mod temporary;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::cidr::ServiceRanges;
 use kubeclient::{Client, KubeConfig, Transport};
 use tokio_util::sync::CancellationToken;
 use tracing::{Level, warn};
 
 use self::flags::Flags;
 use crate::cli::Up;
-use crate::folder::{self, Folder, Layout};
+use crate::config_file::Parts;
+use crate::folder::{self, Durability, Folder, Layout};
 use crate::logging::{self, Format};
-use crate::machines::join::{Invitation, Joined};
+use crate::machines::record::Record;
 use crate::machines::{commands, token};
 use crate::member::{self, Plan, Running};
+use crate::network::{self, Advertised};
 use crate::pki::Pki;
 use crate::rehearse::Rehearsal;
 use crate::shell::{by_name, program, quoted_path, reachable, say};
 use crate::{detach, running, signals, status_page};
 
+/// The name of the member that founds a cluster.
+const FOUNDER: &str = "m1";
 /// How often `admin.kubeconfig` is compared with the members and the administrator's certificate.
 const KUBECONFIG_PERIOD: Duration = Duration::from_secs(5);
 
@@ -46,7 +56,12 @@ pub(crate) struct Started {
 }
 
 /// Runs until a signal arrives, a part fails, or the command after `--` has ended.
-pub(crate) async fn run(mut options: Up) -> Result<ExitCode> {
+pub(crate) async fn run(options: Up) -> Result<ExitCode> {
+    let dir = options.dir.clone();
+    serve(options).await.map_err(|error| checks::with_advice(error, &dir))
+}
+
+async fn serve(mut options: Up) -> Result<ExitCode> {
     let began = Instant::now();
     logging::install(Format::Text, Level::WARN);
     detach::prepare(&options.lifetime.background)?;
@@ -93,6 +108,7 @@ pub(crate) async fn run(mut options: Up) -> Result<ExitCode> {
         () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
         () = started.member.ended.cancelled() => {}
         () = keep_kubeconfig(&started) => {}
+        () = recording::keep(&started) => {}
         () = changes::serve(&started) => {}
     }
     finish(started, temporary.is_some(), &options.dir).await?;
@@ -114,71 +130,65 @@ async fn finish(started: Started, is_temporary: bool, dir: &Path) -> Result<()> 
 pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToken) -> Result<Started> {
     let earlier = Flags::read(&options.dir)?;
     let mut flags = earlier.clone().overridden_by(options)?;
-    let mut parts = flags.parts()?;
-    let (mut joined, has_data) = (Joined::read(&options.dir)?, folder::has_single_member(&options.dir));
+    let mut known = joining::known_cluster(&options.dir)?;
+    let mut parts = flags.parts(&known.as_ref().map(Record::inherited).unwrap_or_default())?;
     let rehearsal = Rehearsal::prepare(options, &parts, &stop).await?;
-    let invitation = match options.join.as_ref().filter(|_| joined.is_none()) {
-        Some(url) => {
-            let dir = options.dir.display();
-            ensure!(!has_data, "{dir} holds a cluster of its own; choose another folder with --dir to join");
-            Some(Invitation::verify(url, options.token.as_deref()).await?)
-        }
-        None => None,
-    };
-    flags.advertise = flags.advertise.or(invitation.as_ref().map(|invitation| invitation.own_address));
+    let invitation = joining::invitation(options, known.as_ref(), &mut flags).await?;
+
+    let remembered = known.as_ref().filter(|_| flags.advertise == earlier.advertise && invitation.is_none());
+    let advertised = advertised(&flags, remembered, &stop).await?;
+    let address = advertised.as_ref().map(|advertised| advertised.address);
     let (folder, (reserved, [api, store, peer])) =
-        Folder::claim(&options.dir, Layout::Single, || flags.reserve())?;
-    rehearsal.mark(&folder)?;
-    let pki_dir = folder.path().join("pki");
+        Folder::claim(&options.dir, Layout::Single, || flags.reserve(address))?;
+    let durability = if is_durable { Durability::Synced } else { Durability::Unsynced };
+    let folder = folder.with_durability(durability);
+
+    let own_peer =
+        flags.advertise.as_ref().map(|host| host.with_port(peer.port())).unwrap_or(peer.to_string());
+    let mut service_ranges = given_service_ranges(options, &parts, &rehearsal)?;
+    if let Some(invitation) = invitation {
+        let joining = invitation.join(own_peer.clone(), parts.apiserver.encryption_file.is_some());
+        let answer = stop.run_until_cancelled(joining).await.context("stopped before it had joined")?;
+        if let Some(welcome) = joining::unless_member(answer, known.as_ref())? {
+            let of_cluster = welcome.joined.settings.clone();
+            joining::enter(welcome, options, &mut flags, &folder)?;
+            known = joining::known_cluster(folder.path())?;
+            parts = flags.parts(&of_cluster)?;
+            service_ranges = None;
+        }
+    }
+
+    let peer_url = format!("{}://{own_peer}", if advertised.is_some() { "https" } else { "http" });
+    let has_served = known.is_some() || earlier.advertise.is_some();
+    if has_served
+        && !folder::has_data(folder.path())
+        && !known.as_ref().is_some_and(Record::has_other_members)
+    {
+        checks::refuse_founding(&folder)?;
+    }
+    if let Some(record) = &known {
+        checks::check(record, &folder, &parts, &peer_url)?;
+    }
+
+    // No kubelet joins a temporary cluster, and tests expect the same addresses on every machine.
+    let networks = if is_durable { network::own_networks() } else { Vec::new() };
     let mut settings = folder::settings(folder.path())?;
-    let mut service_ranges = match parts.has_apiserver_flag("service-cluster-ip-range") {
-        true => Some(options.service_cluster_ip_range.clone().unwrap_or(parts.apiserver.service_ranges()?)),
-        false => options.service_cluster_ip_range.clone().or(rehearsal.service_ranges()),
-    };
-    if let Some((invitation, address)) = invitation.zip(flags.advertise) {
-        let joining = stop.run_until_cancelled(invitation.join((address, peer.port()).into()));
-        let welcome = joining.await.context("stopped before it had joined")??;
-        Pki::import(&pki_dir, &welcome.files)?;
-        (settings.nodes, service_ranges) = (welcome.simulated_nodes, Some(welcome.service_ranges.parse()?));
-        if flags.emulated_version.is_none() && welcome.emulated_version.is_some() {
-            flags.emulated_version = welcome.emulated_version;
-            parts = flags.parts()?;
-        }
-        joined = Some(welcome.joined);
-    }
     settings.nodes = options.nodes.unwrap_or(settings.nodes);
-    let service_ranges = settings.choose_service_ranges(service_ranges.as_ref(), folder.path())?;
+    let service_ranges = settings.choose_service_ranges(service_ranges.as_ref(), folder.path(), &networks)?;
     folder.remember(&settings)?;
-    if let Some(joined) = joined.as_ref().filter(|_| !has_data) {
-        flags.write(&folder)?;
-        joined.write(&folder)?;
-        folder.sync()?;
-    }
-    if has_data && !pki_dir.join("ca.crt").exists() {
-        warn!(
-            "{} has data but no keys, so it gets a new CA, and earlier kubeconfigs and tokens are refused. To keep them, \
-             stop and put the folder pki of the earlier cluster in place of the new one",
-            folder.path().display()
-        );
-    }
-    for address in [store, peer] {
-        if flags.advertise.is_none() && !address.ip().is_loopback() {
-            warn!(
-                "the store listens on {address} without TLS, so whoever reaches it there owns the cluster; \
-                 with --advertise it requires a certificate"
-            );
-        }
-    }
-    let pki = Arc::new(Pki::open_or_create(&pki_dir)?);
+    rehearsal.mark(&folder)?;
+
+    warn_of_risks(&folder, &flags, [store, peer]);
+    let pki = Arc::new(Pki::open_with(&folder.path().join("pki"), durability)?);
     let plan = Arc::new(Plan {
-        name: joined.as_ref().map_or("m1", |joined| &joined.name).to_owned(),
+        name: known.as_ref().map_or(FOUNDER, |record| &record.own.name).to_owned(),
         data_dir: folder.data_dir(),
         api,
         store,
         peer,
-        advertised: flags.advertise,
-        has_joined: joined.is_some(),
-        initial_cluster: joined.map(|joined| joined.members).unwrap_or_default(),
+        advertised,
+        has_joined: known.is_some(),
+        initial_cluster: known.map(|record| joining::members(&record, &peer_url)).unwrap_or_default(),
         simulated_nodes: settings.nodes,
         service_ranges,
         controllers: flags.controllers(rehearsal.controllers())?,
@@ -189,7 +199,8 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         parts,
         rehearsal: rehearsal.into(),
     });
-    let kubeconfig = folder.path().join("admin.kubeconfig");
+
+    let kubeconfig = folder.path().join(crate::kubeconfig::FILE);
     let name = flags.name.clone().unwrap_or_else(|| running::name_of(folder.path()));
     // With other members, the file that is there stays usable while this one waits for them.
     if plan.advertised.is_none() || !kubeconfig.exists() {
@@ -202,11 +213,49 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     let is_newly_advertised = flags.advertise != earlier.advertise;
     let started = Started { folder, kubeconfig, plan, member, name, pki, flags, is_newly_advertised };
     if started.plan.advertised.is_some() {
-        started.pki.sync()?;
-        started.folder.sync()?;
+        recording::begin(&started).await?;
         update_kubeconfig(&started).await?;
     }
     Ok(started)
+}
+
+/// A new name must resolve at once. A member waits for an address at which it has run before.
+async fn advertised(
+    flags: &Flags,
+    remembered: Option<&Record>,
+    stop: &CancellationToken,
+) -> Result<Option<Advertised>> {
+    let Some(host) = &flags.advertise else { return Ok(None) };
+    let Some(record) = remembered else { return host.resolve().await.map(Some) };
+    let found = stop.run_until_cancelled(checks::wait_for_address(host, record)).await;
+    found.map(Some).context("stopped before it served")
+}
+
+fn given_service_ranges(options: &Up, parts: &Parts, rehearsal: &Rehearsal) -> Result<Option<ServiceRanges>> {
+    let otherwise = if parts.has_apiserver_flag("service-cluster-ip-range") {
+        Some(parts.apiserver.service_ranges()?)
+    } else {
+        rehearsal.service_ranges()
+    };
+    Ok(options.service_cluster_ip_range.clone().or(otherwise))
+}
+
+fn warn_of_risks(folder: &Folder, flags: &Flags, store_addresses: [SocketAddr; 2]) {
+    if folder::has_data(folder.path()) && !folder.path().join("pki/ca.key").exists() {
+        warn!(
+            "{} has data but no keys, so it gets a new CA, and earlier kubeconfigs and tokens are refused. To keep them, \
+             stop and put the folder pki of the earlier cluster in place of the new one",
+            folder.path().display()
+        );
+    }
+    for address in store_addresses {
+        if flags.advertise.is_none() && !address.ip().is_loopback() {
+            warn!(
+                "the store listens on {address} without TLS, so whoever reaches it there owns the cluster; \
+                 with --advertise it requires a certificate"
+            );
+        }
+    }
 }
 
 fn write_kubeconfig(
@@ -310,7 +359,7 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
 
 /// The command that starts it again with the same data.
 fn again(dir: &Path) -> String {
-    match dir == Path::new("binnacle-data") {
+    match dir == Path::new(folder::DEFAULT) {
         true => format!("{} up", program()),
         false => format!("{} up --dir {}", program(), quoted_path(dir)),
     }

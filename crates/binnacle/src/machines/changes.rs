@@ -3,17 +3,17 @@
 //! Invariant: a change that has begun is finished, also if its client has gone. Not here: making it (up/changes.rs).
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::network::Host;
 use crate::pki::rotation::{Files, Key, State, Step};
 
 pub(crate) enum Change {
-    Advertise(IpAddr, Reply<()>),
+    Advertise(Host, Reply<()>),
     Rotate(Key, Step, Reply<Progress>),
 }
 

@@ -1,8 +1,9 @@
 //! `binnacle member`: lists and removes members, opens the first one to others, and makes and revokes tokens.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use http::Method;
 use kubeclient::{Client, DeleteOptions, Endpoint, Transport};
 use serde::Deserialize;
@@ -10,10 +11,12 @@ use statuspage::MEMBERS_PATH;
 use tracing::Level;
 
 use super::ADVERTISE_PATH;
+use super::record::Record;
 use super::token::{self, JoinToken};
 use crate::cli::{self, Access, MemberAction};
 use crate::kubeconfig;
 use crate::logging::{self, Format};
+use crate::network::{self, Host};
 use crate::shell::{printable, say};
 
 /// The first token is for the two machines that make three members.
@@ -45,6 +48,7 @@ pub(super) struct Member {
     /// Empty unless it runs with `--advertise`.
     pub(super) api: String,
     pub(super) peer: String,
+    pub(super) dir: Option<PathBuf>,
     pub(super) learner: bool,
     pub(super) leader: bool,
     pub(super) has_leader: bool,
@@ -104,12 +108,14 @@ impl Cluster {
 }
 
 pub(crate) async fn run(options: cli::Member) -> Result<()> {
-    let action = options.action.context("say what to do: list, advertise, token, revoke, remove or leave")?;
-    let cluster = Cluster::open(&options.access)?;
+    let action =
+        options.action.context("say what to do: list, advertise, token, revoke, remove, leave or reset")?;
+    let access = &options.access;
     match action {
-        MemberAction::List => list(&cluster).await,
+        MemberAction::List => list(&Cluster::open(access)?).await,
         MemberAction::Advertise { address } => {
-            let body = serde_json::to_value(address)?;
+            let cluster = Cluster::open(access)?;
+            let body = serde_json::to_value(&address)?;
             let advertised = cluster.client.request(Method::POST, ADVERTISE_PATH, Some(&body)).await;
             advertised.with_context(|| format!("cannot advertise {address}"))?;
             let (uses, ttl) = FIRST_TOKEN;
@@ -117,12 +123,12 @@ pub(crate) async fn run(options: cli::Member) -> Result<()> {
             Ok(())
         }
         MemberAction::Token { uses, ttl } => {
-            say(&invite(&cluster, uses, ttl).await?);
+            say(&invite(&Cluster::open(access)?, uses, ttl).await?);
             Ok(())
         }
         MemberAction::Revoke { token } => {
             let id = token.trim().split('.').next().unwrap_or_default();
-            match token::secrets(&cluster.client)
+            match token::secrets(&Cluster::open(access)?.client)
                 .delete(&token::secret_name(id), &DeleteOptions::default())
                 .await
             {
@@ -132,14 +138,44 @@ pub(crate) async fn run(options: cli::Member) -> Result<()> {
             say(&format!("the token {id} is revoked"));
             Ok(())
         }
-        MemberAction::Remove { name } => remove(&cluster, &cluster.members().await?, &name).await,
-        MemberAction::Leave => {
-            // No other member may answer in its place.
-            let cluster = cluster.through(cluster.endpoint.servers.iter().take(1).cloned().collect())?;
-            let members = cluster.members().await?;
-            remove(&cluster, &members, &members.own).await
+        MemberAction::Remove { name } => {
+            let cluster = Cluster::open(access)?;
+            remove(&cluster, &cluster.members().await?, &name).await
         }
+        MemberAction::Leave => leave(access).await,
+        MemberAction::Reset(member) => crate::up::repair::reset(&member),
     }
+}
+
+async fn leave(access: &Access) -> Result<()> {
+    let cluster = Cluster::open(access)?;
+    // No other member may answer in its place.
+    let cluster = cluster.through(cluster.endpoint.servers.iter().take(1).cloned().collect())?;
+    let members = cluster.members().await?;
+
+    let name = &members.own;
+    let own = members.members.iter().find(|member| member.name == *name);
+    let api = own.map_or("", |member| &member.api);
+    ensure!(
+        access.context.is_some() || api.is_empty() || is_on_this_machine(api).await,
+        "the kubeconfig leads to {name} at {api}, which is not this machine. Give --kubeconfig the admin.kubeconfig \
+         in this member's folder, or name the member: binnacle member remove NAME"
+    );
+    remove(&cluster, &members, name).await
+}
+
+async fn is_on_this_machine(api_url: &str) -> bool {
+    let Some((host, _)) = Host::split_port(api_url.trim_start_matches("https://")) else { return false };
+    if host.resolve().await.is_ok_and(|found| network::is_own(found.address)) {
+        return true;
+    }
+
+    // Behind NAT, only the member's folder knows its address.
+    let own = kubeconfig::of_this_machine().and_then(|path| Record::read(path.parent()?).ok()?);
+    own.is_some_and(|record| {
+        let peer = record.own_peer_url().and_then(|url| Host::split_port(url.trim_start_matches("https://")));
+        !record.own.had_address && peer.is_some_and(|(own, _)| own == host)
+    })
 }
 
 /// Returns the command for other machines.

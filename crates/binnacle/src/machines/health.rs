@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::pki::Pki;
+use super::holdings::Holdings;
 use crate::pki::rotation::{Key, Phase};
 
 const SYNCS: usize = 5;
@@ -32,6 +32,8 @@ pub(super) struct Report {
     /// Wall clock when the request arrived, and when it was answered.
     pub(super) began_ms: i64,
     pub(super) ended_ms: i64,
+    /// `None` from an older release.
+    pub(super) holdings: Option<Holdings>,
     pub(super) data_dir: String,
     pub(super) free_bytes: u64,
     /// The median of a few small writes.
@@ -87,13 +89,12 @@ pub(super) struct Webhook {
 }
 
 pub(super) async fn report(
-    name: &str,
-    pki: &Pki,
-    data_dir: &Path,
+    member: &super::service::Service,
     client: &Client,
     server: &ApiServer,
-    backup: Option<backup::Status>,
 ) -> Result<Value> {
+    let pki = &member.pki;
+    let data_dir = &member.plan.data_dir;
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let (began_ms, dir) = (now_ms(), data_dir.to_owned());
     let synced = tokio::task::spawn_blocking(move || sync_time(&dir)).await?;
@@ -103,16 +104,20 @@ pub(super) async fn report(
         rotations.push((key, pki.rotation(key)?.phase));
     }
     rotations.retain(|(_, phase)| *phase != Phase::Done);
+
+    let (holdings, webhooks) =
+        tokio::join!(Holdings::of(member), timeout(WEBHOOKS_TIMEOUT, webhooks(client, server)));
     let report = Report {
         began_ms,
+        holdings: Some(holdings?),
         data_dir: data_dir.display().to_string(),
         free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
-        backup: backup.map(Backup::from),
-        certificates: certificates(name, pki.dir()),
+        backup: member.roster.past.backup_status().map(Backup::from),
+        certificates: certificates(&member.plan.name, pki.dir()),
         rotations,
-        webhooks: timeout(WEBHOOKS_TIMEOUT, webhooks(client, server)).await.ok().and_then(Result::ok),
+        webhooks: webhooks.ok().and_then(Result::ok),
         ended_ms: now_ms(),
     };
     Ok(serde_json::to_value(report)?)

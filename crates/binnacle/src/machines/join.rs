@@ -3,7 +3,7 @@
 //! Invariant: the token is sent only to a server whose certificate comes from the CA that the token pins.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,12 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::JOIN_PATH;
+use super::agreed::Agreed;
 use super::token::JoinToken;
 use crate::cli::API_PORTS;
 use crate::folder::{self, Folder};
 
-const FILE: &str = "joined.json";
+pub(crate) const FILE: &str = "joined.json";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cluster refuses a change for a few seconds after another one, and during an election.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,7 +34,10 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Serialize, Deserialize)]
 pub(super) struct Application {
     pub(super) key: String,
-    pub(super) peer: SocketAddr,
+    /// `HOST:PORT`
+    pub(super) peer: String,
+    /// `None` from an older release.
+    pub(super) has_encryption_config: Option<bool>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +56,8 @@ pub(crate) struct Joined {
     pub(crate) name: String,
     /// Names and peer URLs at that time.
     pub(crate) members: Vec<(String, String)>,
+    #[serde(default)]
+    pub(crate) settings: Agreed,
 }
 
 impl Joined {
@@ -104,8 +110,12 @@ impl Invitation {
         })
     }
 
-    pub(crate) async fn join(self, peer: SocketAddr) -> Result<Welcome> {
-        let application = serde_json::to_value(Application { key: self.token.key, peer })?;
+    pub(crate) async fn join(self, peer: String, has_encryption_config: bool) -> Result<Welcome> {
+        let application = serde_json::to_value(Application {
+            key: self.token.key,
+            peer,
+            has_encryption_config: Some(has_encryption_config),
+        })?;
         let (deadline, mut reported) = (Instant::now() + PATIENCE, String::new());
         loop {
             match self.client.request(Method::POST, JOIN_PATH, Some(&application)).await {

@@ -74,6 +74,15 @@ impl Roster {
         Ok(current.filter(|(_, api)| !api.is_empty()).collect())
     }
 
+    /// Name and URL for each member that has a name. Needs no leader.
+    pub(super) async fn peer_urls(&self) -> Result<Vec<(String, String)>> {
+        let named = self.current().await?.into_iter().filter(|(_, entry)| !entry.name.is_empty());
+        let urls = named.flat_map(|(member, entry)| {
+            member.peer_urls.into_iter().map(move |url| (entry.name.clone(), url))
+        });
+        Ok(urls.collect())
+    }
+
     /// In the order of their names. Needs no leader.
     pub(super) async fn current(&self) -> Result<Vec<(Member, Entry)>> {
         let entries = self.entries(Freshness::Local).await?;
@@ -87,14 +96,22 @@ impl Roster {
         Ok(current)
     }
 
-    pub(super) async fn entries(&self, freshness: Freshness) -> Result<Vec<Entry>> {
+    pub(super) async fn rows(
+        &self,
+        prefix: &'static str,
+        freshness: Freshness,
+    ) -> Result<Vec<wire::mvccpb::KeyValue>> {
         let request = RangeRequest {
-            key: PREFIX.into(),
-            range_end: wire::prefix_end(PREFIX.as_bytes()),
+            key: prefix.into(),
+            range_end: wire::prefix_end(prefix.as_bytes()),
             serializable: freshness == Freshness::Local,
             ..RangeRequest::default()
         };
-        let rows = self.client.range(request).await.map_err(|status| anyhow!("{}", status.message()))?.kvs;
+        Ok(self.client.range(request).await.map_err(|status| anyhow!("{}", status.message()))?.kvs)
+    }
+
+    pub(super) async fn entries(&self, freshness: Freshness) -> Result<Vec<Entry>> {
+        let rows = self.rows(PREFIX, freshness).await?;
         let entry = |row: &wire::mvccpb::KeyValue| {
             let name = String::from_utf8_lossy(&row.key[PREFIX.len()..]).into_owned();
             Entry {
@@ -108,15 +125,25 @@ impl Roster {
 
     /// False if another write to the name came first.
     pub(super) async fn write(&self, entry: &Entry) -> Result<bool> {
-        let key = format!("{PREFIX}{}", entry.name);
+        self.put_if_unchanged(&format!("{PREFIX}{}", entry.name), entry.revision, entry).await
+    }
+
+    /// False if the key has changed since `revision`.
+    pub(super) async fn put_if_unchanged(
+        &self,
+        key: &str,
+        revision: i64,
+        value: &impl Serialize,
+    ) -> Result<bool> {
+        let key = key.to_owned();
         let unchanged = Compare {
             key: key.clone().into(),
             target: CompareTarget::Mod.into(),
-            target_union: Some(TargetUnion::ModRevision(entry.revision)),
+            target_union: Some(TargetUnion::ModRevision(revision)),
             ..Compare::default()
         };
         let put =
-            PutRequest { key: key.into(), value: serde_json::to_vec(entry)?.into(), ..PutRequest::default() };
+            PutRequest { key: key.into(), value: serde_json::to_vec(value)?.into(), ..PutRequest::default() };
         let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
         let written =
             self.client.txn(TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }).await;

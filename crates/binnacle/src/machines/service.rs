@@ -4,19 +4,18 @@
 //! |---|---|
 //! | `GET members` | each member and its state |
 //! | `DELETE members/NAME` | removes one |
-//! | `GET health` | this member's clock, disk and certificates, and the webhooks that it cannot reach |
+//! | `GET health` | this member's lineage, settings, clock, disk and certificates, and its way to webhooks |
+//! | `GET data` | compares the checksums of all members |
 //! | `POST join` | adds a learner, and returns the cluster's keys |
 //! | `POST advertise` | lets other machines reach the only member |
 //! | `POST rotate/KEY` | one step of a rotation, on this member |
 //!
 //! Invariant: keys are returned only to `system:masters`, or after a use of the token has been recorded for a learner.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
-use apimachinery::cidr::ServiceRanges;
 use apimachinery::status::Status;
 use apimachinery::version::Release;
 use apiserver::{ApiServer, MountedRequest, User};
@@ -33,20 +32,22 @@ use tracing::warn;
 
 use super::changes::{Change, Changes};
 use super::join::{Application, Joined, Welcome};
+use super::record::Shared;
 use super::roster::{Entry, Freshness, Roster};
-use super::{PREFIX, health, token};
+use super::{PREFIX, health, holdings, token};
+use crate::member::Plan;
+use crate::network::Host;
 use crate::pki::{KeyPairFiles, Pki};
 
 pub(crate) struct Service {
-    pub(crate) name: String,
+    /// As at the start.
+    pub(crate) plan: Arc<Plan>,
+    /// The member's folder.
+    pub(crate) dir: PathBuf,
     pub(crate) roster: Roster,
     pub(crate) pki: Arc<Pki>,
     pub(crate) store: watch::Sender<OwnStore>,
     pub(crate) changes: Changes,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) service_ranges: ServiceRanges,
-    pub(crate) simulated_nodes: u32,
-    pub(crate) release: Release,
 }
 
 #[derive(Clone)]
@@ -72,17 +73,8 @@ impl Service {
             let answer = match (request.method.as_str(), &request.path.split('/').collect::<Vec<_>>()[..]) {
                 ("GET", ["members"]) => self.members().await,
                 ("DELETE", ["members", name]) => self.remove(name).await,
-                ("GET", ["health"]) => {
-                    health::report(
-                        &self.name,
-                        &self.pki,
-                        &self.data_dir,
-                        &client,
-                        &request.server,
-                        self.roster.past.backup_status(),
-                    )
-                    .await
-                }
+                ("GET", ["health"]) => health::report(&self, &client, &request.server).await,
+                ("GET", ["data"]) => holdings::compare_data(&self.roster).await,
                 ("POST", ["join"]) => self.admit(&client, &request.user, request.body).await,
                 // A role with `*` for all URLs is not meant to give away the cluster's keys.
                 ("POST", ["advertise"] | ["rotate", _])
@@ -117,6 +109,7 @@ impl Service {
         let mut described = Members::new(vec![store.url]).with_tls(tls).describe().await;
         if let Some(Value::Array(rows)) = described.get_mut("members") {
             let current = self.roster.current().await?;
+            let folders = Shared::read(&self.roster, Freshness::Local).await?.0.folders;
             let place =
                 |row: &Value| current.iter().position(|(member, _)| row["id"] == format!("{:x}", member.id));
             rows.sort_by_key(place);
@@ -124,13 +117,14 @@ impl Service {
                 let Some((member, entry)) = place(row).and_then(|place| current.get(place)) else { continue };
                 row["name"] = entry.name.as_str().into();
                 row["api"] = entry.api.as_str().into();
+                row["dir"] = json!(folders.get(&entry.name));
                 row["peer"] = member.peer_urls.join(",").into();
                 if member.client_urls.is_empty() {
                     row["error"] = "has never started".into();
                 }
             }
         }
-        described["self"] = self.name.as_str().into();
+        described["self"] = self.plan.name.as_str().into();
         Ok(described)
     }
 
@@ -147,8 +141,8 @@ impl Service {
     }
 
     async fn advertise(&self, body: Value) -> Result<Value> {
-        let address = parse(body)?;
-        self.changes.make(|reply| Change::Advertise(address, reply)).await.map_err(conflict)?;
+        let address: Host = parse(body)?;
+        self.changes.make(|reply| Change::Advertise(address.clone(), reply)).await.map_err(conflict)?;
         Ok(json!({"advertised": address}))
     }
 
@@ -172,22 +166,33 @@ impl Service {
                     .to_owned(),
             ));
         }
-        let name = self.add(token_id, uses, application.peer).await?;
-        let members = self.roster.current().await?.into_iter().flat_map(|(member, entry)| {
-            member.peer_urls.into_iter().map(move |url| (entry.name.clone(), url))
-        });
+        let plan = &self.plan;
+        if plan.parts.apiserver.encryption_file.is_some() && application.has_encryption_config == Some(false)
+        {
+            let why = "the cluster has an encryption-provider-config, without which this machine would store Secrets \
+                       in the clear; copy that file, and name it in a --config";
+            return Err(refusal(409, why.to_owned()));
+        }
+
+        let peer = Host::split_port(&application.peer);
+        let (host, port) = peer.ok_or_else(|| refusal(400, "peer must be HOST:PORT".to_owned()))?;
+        let name = self.add(token_id, uses, &host.with_port(port)).await?;
+
+        let members = self.roster.peer_urls().await?;
+        let settings = Shared::read(&self.roster, Freshness::Local).await?.0.settings;
         let welcome = Welcome {
-            joined: Joined { name, members: members.filter(|(name, _)| !name.is_empty()).collect() },
+            joined: Joined { name, members, settings },
             files: self.pki.shared_files()?,
-            service_ranges: self.service_ranges.to_string(),
-            simulated_nodes: self.simulated_nodes,
-            emulated_version: (self.release != Release::DEFAULT).then(|| self.release.to_string()),
+            service_ranges: plan.service_ranges.to_string(),
+            simulated_nodes: plan.simulated_nodes,
+            emulated_version: (plan.parts.release != Release::DEFAULT)
+                .then(|| plan.parts.release.to_string()),
         };
         Ok(serde_json::to_value(welcome)?)
     }
 
     /// Returns the name of the new member. It can be repeated until that member has started.
-    async fn add(&self, token_id: &str, uses: usize, peer: SocketAddr) -> Result<String> {
+    async fn add(&self, token_id: &str, uses: usize, peer: &str) -> Result<String> {
         let (handle, peer_url) = (&self.roster.handle, format!("https://{peer}"));
         let spent = || {
             refusal(

@@ -3,7 +3,9 @@
 //! A member's token is `ID.KEY.PIN`. The secret of the bootstrap token is a hash of KEY, so whoever can read Secrets
 //! still cannot join and get the cluster's keys. PIN is a hash of the CA certificate.
 
+use std::ffi::OsString;
 use std::fmt::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -15,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::JOIN_PATH;
 
+pub(crate) const VARIABLE: &str = "BINNACLE_TOKEN";
 /// The key of a token's Secret that says how many machines can join with it.
 pub(super) const USES: &str = "binnacle-members";
 const MEMBERS: &str = "system:bootstrappers:binnacle:members";
@@ -150,4 +153,18 @@ async fn apply(client: &Client, plural: &str, name: &str, mut object: Value) -> 
     let patch = Patch::Apply { object, field_manager: "binnacle".to_owned(), force: true };
     client.api(RBAC, "v1", plural).patch(name, &patch).await?;
     Ok(())
+}
+
+/// Starts this program again, in the same process, with the token in its environment: every account can read a command
+/// line. Returns if the token is not among the `arguments`, or if that fails.
+pub(crate) fn hide(token: &str, arguments: &[OsString]) {
+    let mut own = arguments.iter().take_while(|word| *word != "--");
+    let is_flag = |word: &OsString| word == "--token" || word.as_encoded_bytes().starts_with(b"--token=");
+    let Some(flag) = own.position(is_flag) else { return };
+    let Ok(program) = std::env::current_exe() else { return };
+
+    let rest = flag + if arguments[flag] == "--token" { 2 } else { 1 };
+    let mut command = std::process::Command::new(program);
+    command.arg0(&arguments[0]).args(&arguments[1..flag]).args(&arguments[rest..]);
+    let _error = command.env(VARIABLE, token).exec();
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Plan;
-use crate::folder::write_atomically;
+use crate::network::Advertised;
 use crate::pki::{Identity, KeyPairFiles, Pki};
 
 /// The common name of the certificate that the API server shows to aggregated ones.
@@ -51,7 +51,11 @@ pub(super) fn issue_all(plan: &Plan, pki: &Pki) -> Result<Certificates> {
         server: issue_server(plan, pki)?,
         to_kubelets: client(pki, "kubelet-client", "kube-apiserver-kubelet-client", &["system:masters"])?,
         front_proxy: (front_proxy.trusted()?, client(&front_proxy, "client", FRONT_PROXY, &[])?),
-        store: plan.advertised.map(|address| issue_store(plan, &pki.store()?, address)).transpose()?,
+        store: plan
+            .advertised
+            .as_ref()
+            .map(|advertised| issue_store(&plan.name, advertised, Some(plan.store.ip()), pki))
+            .transpose()?,
     })
 }
 
@@ -72,7 +76,9 @@ pub(super) async fn renew(
 
 fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {
     let mut names: Vec<String> = ["localhost"].into_iter().chain(SERVICE_NAMES).map(str::to_owned).collect();
-    let mut addresses: Vec<IpAddr> = LOOPBACK.into_iter().chain(plan.advertised).collect();
+    names.extend(plan.advertised_name());
+    let mut addresses = LOOPBACK.to_vec();
+    addresses.extend(plan.advertised.as_ref().map(|advertised| advertised.address));
     // The Service `kubernetes` keeps its address if the order of the families changes.
     addresses.extend(plan.service_ranges.all().iter().map(|range| range.address(1)));
     if !plan.api.ip().is_loopback() {
@@ -99,14 +105,22 @@ fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {
 }
 
 /// One certificate serves clients and peers, and is shown to other members.
-fn issue_store(plan: &Plan, pki: &Pki, advertised: IpAddr) -> Result<(PathBuf, KeyPairFiles)> {
-    let listening = Some(plan.store.ip()).filter(|address| !address.is_unspecified());
-    let addresses: Vec<IpAddr> = LOOPBACK.into_iter().chain([advertised]).chain(listening).collect();
+pub(crate) fn issue_store(
+    name: &str,
+    advertised: &Advertised,
+    listening: Option<IpAddr>,
+    pki: &Pki,
+) -> Result<(PathBuf, KeyPairFiles)> {
+    let listening = listening.filter(|address| !address.is_unspecified());
+    let addresses: Vec<IpAddr> = LOOPBACK.into_iter().chain([advertised.address]).chain(listening).collect();
+    let names: Vec<String> = ["localhost".to_owned()].into_iter().chain(advertised.host.name()).collect();
+
+    let pki = pki.store()?;
     let files = pki.issue(&Identity {
         file: "member",
-        common_name: &plan.name,
+        common_name: name,
         organizations: &[],
-        dns_names: &["localhost".to_owned()],
+        dns_names: &names,
         addresses: &addresses,
     })?;
     Ok((pki.trusted()?, files))
@@ -150,5 +164,5 @@ pub(crate) fn write_kubeconfig(
         kubeconfig.add_context_for(&name, Cluster::embedded(url, &authority), &user, credentials.clone());
     }
     cluster.clone_into(&mut kubeconfig.current_context);
-    write_atomically(path, kubeconfig.to_yaml().as_bytes(), 0o600)
+    pki.durability().write(path, kubeconfig.to_yaml().as_bytes(), 0o600)
 }

@@ -77,7 +77,6 @@ impl Live {
         let Service { pki, roster, .. } = &*self.service;
         let (certificates, controllers) = (certificates::issue_all(&plan, pki)?, controllers(&plan, pki)?);
         let tls = apiserver::server_config(&plan.apiserver_config(pki, &certificates, &plan.data_dir)?)?;
-        pki.sync()?;
         roster.move_to(plan.store_config(&certificates)?).await?;
         self.service.store.send_replace(own_store(&plan, certificates));
         roster.register(&plan.name, &plan.api_url()).await?;

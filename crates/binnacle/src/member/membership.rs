@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use tracing::debug;
+
+use super::Unfit;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -21,12 +23,10 @@ pub(super) async fn settle(store: &store::Store, peer_url: Option<String>) -> Re
         let own = handle.members().into_iter().find(|member| member.id == id)?;
         (!own.peer_urls.contains(&peer_url)).then(|| own.peer_urls.join(","))
     };
-    if let Some(former) = former_url() {
-        ensure!(
-            handle.members().len() == 1,
-            "the other members reach this one at {former}, not at {peer_url}; start it at that address, or remove it \
-             with `binnacle member remove` and let an empty folder join"
-        );
+    // By the log: after a recovery, the applied members are still the former ones.
+    let has_other_voters = handle.voters().iter().flatten().any(|voter| *voter != id);
+    if let Some(known) = former_url().filter(|_| has_other_voters) {
+        return Err(Unfit::Address { known, own: peer_url }.into());
     }
     while handle.is_learner() && !handle.members().iter().any(|member| member.id == id && !member.is_learner)
     {

@@ -1,6 +1,6 @@
 //! The settings of a member, and those of its store and API server that follow from them.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,7 +9,9 @@ use apimachinery::cidr::ServiceRanges;
 
 use super::certificates::{Certificates, FRONT_PROXY, machine_name};
 use crate::config_file::Parts;
-use crate::pki::Pki;
+use crate::machines::agreed::{Agreed, UP};
+use crate::network::Advertised;
+use crate::pki::{KeyPairFiles, Pki};
 use crate::rehearse::Rehearsal;
 use crate::shell::reachable;
 
@@ -31,10 +33,10 @@ pub(crate) struct Plan {
     pub(crate) store: SocketAddr,
     pub(crate) peer: SocketAddr,
     /// The address at which other machines reach those three. With it, the store requires TLS.
-    pub(crate) advertised: Option<IpAddr>,
+    pub(crate) advertised: Option<Advertised>,
     /// Name and peer URL of each member. Empty: this one alone.
     pub(crate) initial_cluster: Vec<(String, String)>,
-    /// Whether the cluster existed before this member.
+    /// Whether the cluster exists, so that this member must not found it.
     pub(crate) has_joined: bool,
     pub(crate) simulated_nodes: u32,
     pub(crate) service_ranges: ServiceRanges,
@@ -56,12 +58,27 @@ impl Plan {
         self.initial_cluster.len() <= 1 && self.advertised.is_none()
     }
 
+    /// Of the settings on which members must agree, those of this member's own flags.
+    pub(crate) fn given_settings(&self) -> Agreed {
+        let mut given = self.parts.given.clone();
+        given.set(UP, "service-cluster-ip-range", &self.service_ranges.to_string());
+        given.set(UP, "emulated-version", &self.parts.release.to_string());
+        given.set(UP, "controllers", &self.controllers.to_string());
+        given.set(UP, "nodes", &self.simulated_nodes.to_string());
+        given
+    }
+
+    /// Those, and the ones that it has inherited.
+    pub(crate) fn settings_in_use(&self) -> Agreed {
+        self.given_settings().or(&self.parts.inherited)
+    }
+
     pub(crate) fn api_url(&self) -> String {
-        format!("https://{}", self.outside(self.api).unwrap_or(reachable(self.api)))
+        format!("https://{}", self.outside(reachable(self.api)))
     }
 
     pub(super) fn peer_url(&self) -> String {
-        self.store_url_at(self.outside(self.peer).unwrap_or(self.peer))
+        self.store_url_at(self.outside(self.peer))
     }
 
     /// For clients on this machine.
@@ -69,32 +86,33 @@ impl Plan {
         self.store_url_at(reachable(self.store))
     }
 
-    fn outside(&self, listener: SocketAddr) -> Option<SocketAddr> {
-        self.advertised.map(|address| (address, listener.port()).into())
+    pub(super) fn advertised_name(&self) -> Option<String> {
+        self.advertised.as_ref()?.host.name()
     }
 
-    fn store_url_at(&self, address: SocketAddr) -> String {
+    fn outside(&self, listener: SocketAddr) -> String {
+        match &self.advertised {
+            Some(advertised) => advertised.host.with_port(listener.port()),
+            None => listener.to_string(),
+        }
+    }
+
+    fn store_url_at(&self, address: impl std::fmt::Display) -> String {
         format!("{}://{address}", if self.advertised.is_some() { "https" } else { "http" })
     }
 
     pub(super) fn store_config(&self, certificates: &Certificates) -> Result<store::Config> {
-        let url = |address| self.store_url_at(address).parse::<store::Url>();
-        let tls = certificates.store.as_ref().map(|(authority, files)| store::TlsFiles {
-            cert_file: files.certificate.clone(),
-            key_file: files.key.clone(),
-            trusted_ca_file: Some(authority.clone()),
-            client_cert_auth: true,
-            ..store::TlsFiles::default()
-        });
+        let url = |address: SocketAddr| self.store_url_at(address).parse::<store::Url>();
+        let tls = certificates.store.as_ref().map(|(authority, files)| store_tls(authority, files));
         let alone = [(self.name.clone(), self.peer_url())];
         let members = if self.initial_cluster.is_empty() { &alone[..] } else { &self.initial_cluster[..] };
         let members = members.iter().map(|(name, url)| Ok((name.clone(), url.parse()?)));
-        let given = self.parts.store.clone();
+        let given = store_settings(&self.parts);
         Ok(store::Config {
             name: self.name.clone(),
             data_dir: self.data_dir.clone(),
             listen_client_urls: vec![url(self.store)?],
-            advertise_client_urls: vec![url(self.outside(self.store).unwrap_or(self.store))?],
+            advertise_client_urls: vec![self.store_url_at(self.outside(self.store)).parse()?],
             listen_peer_urls: vec![url(self.peer)?],
             initial_advertise_peer_urls: vec![self.peer_url().parse()?],
             initial_cluster: members.collect::<Result<_>>()?,
@@ -104,13 +122,14 @@ impl Plan {
             },
             client_tls: tls.clone(),
             peer_tls: tls,
-            learners_max: given.learners_max.max(LEARNERS_MAX),
-            quota_backend_bytes: match given.quota_backend_bytes {
-                0 => QUOTA_BYTES,
-                given => given,
-            },
             fsync: self.is_durable && given.fsync,
-            allowed_hosts: self.server_names.iter().cloned().chain(machine_name()).collect(),
+            allowed_hosts: self
+                .server_names
+                .iter()
+                .cloned()
+                .chain(machine_name())
+                .chain(self.advertised_name())
+                .collect(),
             // The store has no users, and holds every Secret.
             refuses_web_pages: true,
             ..given
@@ -129,7 +148,7 @@ impl Plan {
         let mut config = apiserver::Config {
             bind_address: self.api.ip(),
             secure_port: self.api.port(),
-            advertise_address: self.advertised,
+            advertise_address: self.advertised.as_ref().map(|advertised| advertised.address),
             tls_cert_file: Some(server.certificate.clone()),
             tls_private_key_file: Some(server.key.clone()),
             tls_self_signed: false,
@@ -178,6 +197,26 @@ impl Plan {
             config.encryption_file = Some(pki.encryption_file());
         }
         Ok(config)
+    }
+}
+
+/// Those of `--config`, with the defaults of a control plane.
+pub(crate) fn store_settings(parts: &Parts) -> store::Config {
+    let mut config = parts.store.clone();
+    config.learners_max = config.learners_max.max(LEARNERS_MAX);
+    if config.quota_backend_bytes == 0 {
+        config.quota_backend_bytes = QUOTA_BYTES;
+    }
+    config
+}
+
+pub(crate) fn store_tls(authority: &Path, files: &KeyPairFiles) -> store::TlsFiles {
+    store::TlsFiles {
+        cert_file: files.certificate.clone(),
+        key_file: files.key.clone(),
+        trusted_ca_file: Some(authority.to_owned()),
+        client_cert_auth: true,
+        ..store::TlsFiles::default()
     }
 }
 

@@ -16,7 +16,6 @@
 //! Not here: taking all members through the phases together (machines/rotate.rs).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
@@ -28,8 +27,7 @@ use sha2::{Digest as _, Sha256};
 use x509_parser::parse_x509_certificate;
 
 use super::{
-    CA_NAME, CROSS_FILE, FRONT_PROXY_CA_NAME, Pki, STORE_CA_NAME, ca_params, check_time, read, write_private,
-    write_shared,
+    CA_NAME, CROSS_FILE, FRONT_PROXY_CA_NAME, Pki, STORE_CA_NAME, ca_params, check_time, read, write,
 };
 use crate::folder;
 
@@ -170,10 +168,7 @@ impl Pki {
                 ensure!(id == state.id, other());
                 ensure!(state.phase == Phase::Sign, "this member still signs with the old {}", key.noun());
                 self.install(key)?;
-                self.sync()?;
-                let path = self.root.join(key.journal());
-                fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
-                self.sync()?;
+                folder::remove(&self.root.join(key.journal()))?;
             }
         }
         self.install(key)?;
@@ -209,7 +204,7 @@ impl Pki {
     /// Puts the new keys in place if they are to sign.
     pub(super) fn install(&self, key: Key) -> Result<()> {
         let Some(Journal { new, signs_since_s: Some(_), .. }) = self.journal(key)? else { return Ok(()) };
-        new.iter().try_for_each(|(name, text)| write_shared(&self.root.join(name), text))
+        new.iter().try_for_each(|(name, text)| write(self.durability, &self.root.join(name), text))
     }
 
     fn generate(&self, key: Key) -> Result<Files> {
@@ -255,12 +250,7 @@ impl Pki {
     }
 
     fn write_journal(&self, key: Key, journal: &Journal) -> Result<()> {
-        let path = self.root.join(key.journal());
-        let next = path.with_extension("next");
-        write_private(&next, &serde_json::to_string(journal)?)?;
-        folder::sync([next.clone()].into_iter())?;
-        fs::rename(&next, &path).with_context(|| format!("cannot write {}", path.display()))?;
-        self.sync()
+        write(self.durability, &self.root.join(key.journal()), &serde_json::to_string(journal)?)
     }
 }
 

@@ -8,9 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use super::{Started, update_kubeconfig};
+use super::{Started, recording, update_kubeconfig};
 use crate::machines::changes::{Change, Progress};
 use crate::member::{Plan, RELOAD_TIME};
+use crate::network::Host;
 use crate::pki::rotation::{Key, State, Step};
 
 /// The state of a key that the parts were given last, and when all of them will use it.
@@ -35,11 +36,11 @@ pub(super) async fn serve(started: &Started) {
     }
 }
 
-async fn advertise(started: &Started, address: IpAddr) -> Result<()> {
+async fn advertise(started: &Started, host: Host) -> Result<()> {
     let (live, folder) = (&started.member.live, &started.folder);
     let plan = live.plan();
-    if let Some(known) = plan.advertised {
-        ensure!(known == address, "this member advertises {known} already");
+    if let Some(known) = &plan.advertised {
+        ensure!(known.host == host, "this member advertises {} already", known.host);
         return Ok(());
     }
     // Members that join would call the webhooks of the source.
@@ -49,17 +50,19 @@ async fn advertise(started: &Started, address: IpAddr) -> Result<()> {
         started.member.roster.count() == 1,
         "the store has other members, which know this one without TLS"
     );
-    ensure!(!address.is_unspecified() && !address.is_multicast(), "that is not the address of one machine");
+
+    let advertised = host.resolve().await?;
+    let address = advertised.address;
     let another = listen(address, plan.api).await?;
     for current in [plan.store, plan.peer] {
         drop(listen(address, current).await?);
     }
     let mut flags = started.flags.clone();
-    let [api, store, peer] = flags.advertise(address, [plan.api, plan.store, plan.peer]);
+    let [api, store, peer] = flags.advertise(&advertised, [plan.api, plan.store, plan.peer]);
     flags.write(folder)?;
-    folder.sync()?;
-    let plan = Plan { api, store, peer, advertised: Some(address), ..Plan::clone(&plan) };
+    let plan = Plan { api, store, peer, advertised: Some(advertised), ..Plan::clone(&plan) };
     live.advertise(plan, address, another).await?;
+    recording::begin(started).await?;
     update_kubeconfig(started).await
 }
 

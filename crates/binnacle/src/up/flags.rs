@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::cli::{API_PORTS, PEER_PORTS, PageAddress, STORE_PORTS, Up};
 use crate::config_file::Parts;
 use crate::folder::{self, Folder};
+use crate::machines::agreed::Agreed;
+use crate::network::{Advertised, Host};
 use crate::ports::{self, PortRequest, Reserved};
 
 const FILE: &str = "flags.json";
@@ -20,9 +22,9 @@ pub(super) struct Flags {
     api: Option<SocketAddr>,
     store: Option<SocketAddr>,
     peer: Option<SocketAddr>,
-    pub(super) advertise: Option<IpAddr>,
+    pub(super) advertise: Option<Host>,
     pub(super) tls_san: Vec<String>,
-    controllers: Option<String>,
+    pub(super) controllers: Option<String>,
     pub(super) emulated_version: Option<String>,
     /// Absolute.
     config: Option<PathBuf>,
@@ -48,7 +50,7 @@ impl Flags {
             api: options.api.or(self.api),
             store: options.store.or(self.store),
             peer: options.peer.or(self.peer),
-            advertise: options.advertise.or(self.advertise),
+            advertise: options.advertise.clone().or(self.advertise),
             tls_san: if options.tls_san.is_empty() { self.tls_san } else { options.tls_san.clone() },
             controllers: options.controllers.as_ref().map(ToString::to_string).or(self.controllers),
             emulated_version: options
@@ -65,24 +67,41 @@ impl Flags {
         self.controllers.as_deref().unwrap_or(by_default).parse().map_err(anyhow::Error::msg)
     }
 
-    pub(super) fn parts(&self) -> Result<Parts> {
+    pub(super) fn parts(&self, of_cluster: &Agreed) -> Result<Parts> {
         let release = self.emulated_version.as_deref().map_or(Ok(Release::DEFAULT), Release::emulated)?;
-        self.config.as_deref().map_or_else(|| Ok(Parts::of(release)), |path| Parts::read(path, release))
+        Parts::read(self.config.as_deref(), release, of_cluster)
     }
 
     /// For a member that listens at these addresses of API server, store and peers. Returns those of its next start.
-    pub(super) fn advertise(&mut self, address: IpAddr, listening: [SocketAddr; 3]) -> [SocketAddr; 3] {
+    pub(super) fn advertise(
+        &mut self,
+        advertised: &Advertised,
+        listening: [SocketAddr; 3],
+    ) -> [SocketAddr; 3] {
         [self.api, self.store, self.peer] = listening.map(Some);
-        self.advertise = Some(address);
-        listening.map(|given| listener(given, self.advertise))
+        self.advertise = Some(advertised.host.clone());
+        listening.map(|given| listener(given, Some(advertised.address)))
+    }
+
+    pub(super) fn peer_port(&self) -> u16 {
+        self.peer.map_or(PEER_PORTS[0], |address| address.port())
+    }
+
+    /// For the next cluster in the folder. Its store has no TLS, so it must listen on loopback.
+    pub(super) fn stop_advertising(&mut self) {
+        if self.advertise.take().is_some() {
+            for address in [&mut self.store, &mut self.peer].into_iter().flatten() {
+                address.set_ip(Ipv4Addr::LOCALHOST.into());
+            }
+        }
     }
 
     /// Also returns the addresses of the API server, the store and its peer port.
-    pub(super) fn reserve(&mut self) -> Result<(Reserved, [SocketAddr; 3])> {
+    pub(super) fn reserve(&mut self, advertised: Option<IpAddr>) -> Result<(Reserved, [SocketAddr; 3])> {
         let request = |flag, what, given: Option<SocketAddr>, port| PortRequest {
             flag,
             what,
-            addresses: vec![listener(given.unwrap_or((Ipv4Addr::LOCALHOST, port).into()), self.advertise)],
+            addresses: vec![listener(given.unwrap_or((Ipv4Addr::LOCALHOST, port).into()), advertised)],
             ports_only: false,
             fixed: false,
         };
