@@ -402,8 +402,6 @@ pub(crate) enum ValueError {
     Address(std::io::Error),
     #[error("the name has no address")]
     NoAddress,
-    #[error("must be one IP address of this machine, such as 10.0.0.1, or its DNS name")]
-    OwnAddress,
     #[error("neither a host name nor an address")]
     HostName,
     #[error("{given} ports given for {members} members")]

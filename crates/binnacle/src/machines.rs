@@ -21,6 +21,7 @@ pub(crate) mod node_config;
 pub(crate) mod rotate;
 pub(crate) mod token;
 
+const API_PORT: u16 = 6443;
 const PREFIX: &str = "/binnacle/v1/";
 const JOIN_PATH: &str = "/binnacle/v1/join";
 const HEALTH_PATH: &str = "/binnacle/v1/health";

@@ -33,7 +33,7 @@ use crate::cli::MemberProcess;
 use crate::config_file::Parts;
 use crate::machines::changes::Changes;
 use crate::machines::roster::Roster;
-use crate::machines::service::{OwnStore, Service};
+use crate::machines::service::{OwnStore, Service, Setup};
 use crate::pki::Pki;
 use crate::signals;
 
@@ -154,6 +154,7 @@ impl Running {
             api = apiserver::while_starting(&api_listener, &tls, starting) => api,
             // Without a quorum the start waits without a limit, until a signal arrives or the store ends.
             () = ended.cancelled() => Err(anyhow!("stopped before it served")),
+            never = certificates::keep_valid(|| plan.clone(), pki) => match never {},
         };
         let (api, roster) = match api {
             Ok(started) => started,
@@ -165,7 +166,7 @@ impl Running {
             }
         };
         let service = Service {
-            plan: plan.clone(),
+            setup: setup(&plan),
             dir: log_dir.to_owned(),
             roster: roster.clone(),
             pki: pki.clone(),
@@ -236,6 +237,20 @@ impl Running {
         self.workers.stop().await;
         // Other parts fail when the store has.
         store.and(first_failure)
+    }
+}
+
+fn setup(plan: &Plan) -> Setup {
+    Setup {
+        name: plan.name.clone(),
+        data_dir: plan.data_dir.clone(),
+        config_file: plan.parts.file.clone(),
+        encryption_file: plan.parts.apiserver.encryption_file.clone(),
+        release: plan.parts.release,
+        service_ranges: plan.service_ranges.clone(),
+        simulated_nodes: plan.simulated_nodes,
+        settings_in_use: plan.settings_in_use(),
+        given_settings: plan.given_settings(),
     }
 }
 

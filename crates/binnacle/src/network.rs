@@ -10,8 +10,6 @@ use apimachinery::cidr::Range;
 use if_addrs::IfAddr;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::ValueError;
-
 /// Ranges of Services, in the order of preference. Simulated nodes and their pods use none of them.
 const SERVICE_RANGES: [&str; 4] = ["10.0.0.0/16", "10.43.0.0/16", "172.30.0.0/16", "192.168.128.0/17"];
 
@@ -67,15 +65,19 @@ impl Host {
     }
 }
 
-impl FromStr for Host {
-    type Err = ValueError;
+#[derive(Debug, thiserror::Error)]
+#[error("must be one IP address of this machine, such as 10.0.0.1, or its DNS name")]
+pub(crate) struct HostError;
 
-    fn from_str(text: &str) -> Result<Host, ValueError> {
+impl FromStr for Host {
+    type Err = HostError;
+
+    fn from_str(text: &str) -> Result<Host, HostError> {
         match text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            Ok(address) if address.is_unspecified() || address.is_multicast() => Err(ValueError::OwnAddress),
+            Ok(address) if address.is_unspecified() || address.is_multicast() => Err(HostError),
             Ok(address) => Ok(Host::Address(address)),
             Err(_) => {
-                rustls::pki_types::DnsName::try_from(text).map_err(|_| ValueError::OwnAddress)?;
+                rustls::pki_types::DnsName::try_from(text).map_err(|_| HostError)?;
                 Ok(Host::Name(text.trim_end_matches('.').to_ascii_lowercase()))
             }
         }
@@ -92,9 +94,9 @@ impl fmt::Display for Host {
 }
 
 impl TryFrom<String> for Host {
-    type Error = ValueError;
+    type Error = HostError;
 
-    fn try_from(text: String) -> Result<Host, ValueError> {
+    fn try_from(text: String) -> Result<Host, HostError> {
         text.parse()
     }
 }

@@ -43,6 +43,7 @@ mod log_store;
 mod log_version;
 mod membership;
 mod metrics;
+mod own_lineage;
 mod peer_server;
 mod peers;
 #[doc(hidden)]

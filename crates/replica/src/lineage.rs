@@ -13,13 +13,6 @@
 //! Not here: what follows from a refusal (peer_server/checks.rs), the comparison of data (corruption.rs).
 
 use std::fmt;
-use std::io;
-use std::sync::Arc;
-
-use mvcc::{Proposal, Store};
-use parking_lot::Mutex;
-
-use crate::data_dir::DataDir;
 
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,8 +105,14 @@ impl Lineage {
         self.parent != 0 && self.parent == other.id
     }
 
-    pub(crate) fn is_restored(self) -> bool {
-        self.origin == Origin::Restored
+    /// Whether nothing has been written since a restore.
+    pub(crate) fn is_just_restored(self) -> bool {
+        self.origin == Origin::Restored && self.id == 0
+    }
+
+    /// The hash of the state to which the first proposal is applied, until that has happened.
+    pub(crate) fn awaited_state(self) -> Option<u64> {
+        (self.id == 0).then_some(self.first_state)
     }
 
     fn is_blank(self) -> bool {
@@ -154,41 +153,6 @@ impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, word) = ORIGINS.into_iter().find(|(origin, _)| *origin == self.origin).ok_or(fmt::Error)?;
         write!(f, "{word}-{:x}-{:x}-{:x}", self.id, self.parent, self.first_state)
-    }
-}
-
-/// The lineage of this member.
-pub(crate) struct OwnLineage {
-    current: Mutex<Lineage>,
-    data_dir: Arc<DataDir>,
-}
-
-impl OwnLineage {
-    pub(crate) fn new(lineage: Lineage, data_dir: Arc<DataDir>) -> OwnLineage {
-        OwnLineage { current: Mutex::new(lineage), data_dir }
-    }
-
-    pub(crate) fn get(&self) -> Lineage {
-        *self.current.lock()
-    }
-
-    /// Waits for the disk, which happens once or twice in the life of a directory.
-    pub(crate) fn set(&self, lineage: Lineage) -> io::Result<()> {
-        let mut current = self.current.lock();
-        self.data_dir.set_lineage(lineage)?;
-        *current = lineage;
-        tracing::info!(%lineage, "recorded the lineage of the cluster");
-        Ok(())
-    }
-
-    /// Call it before each proposal is applied.
-    pub(crate) fn derive_id(&self, store: &Store, proposal: &Proposal) -> io::Result<()> {
-        let current = self.get();
-        // With another state, an older release has applied the first proposal. Then a leader supplies the id.
-        if current.id != 0 || store.state_hash() != current.first_state {
-            return Ok(());
-        }
-        self.set(current.with_id(proposal.id ^ proposal.member))
     }
 }
 

@@ -40,8 +40,9 @@ use crate::peers::{FROM_KEY, connect, frame, payloads};
 use crate::read_index::{self, ReadIndex};
 use crate::storage::Storage;
 use crate::voting::Voting;
-pub(crate) use offers::reverse_listener;
 use checks::Role;
+pub(crate) use checks::yields_to_former_cluster;
+pub(crate) use offers::reverse_listener;
 pub(crate) use snapshot::SnapshotReceiver;
 
 /// A heartbeat is answered after this time even if openraft is busy.

@@ -51,7 +51,7 @@ use crate::environment::Network;
 use crate::fatal::{Fatal, FatalReason};
 use crate::follower_commit::AdvertisedDurableIndex;
 use crate::ids::Identity;
-use crate::lineage::OwnLineage;
+use crate::own_lineage::OwnLineage;
 use crate::raft_types::{AppendRequest, Node, Vote};
 
 pub(crate) const CLUSTER_KEY: &str = "binnacle-cluster";

@@ -106,9 +106,10 @@ def applies(cluster: Cluster, condition: str, subject: Machine) -> bool:
         return subject.is_lost
     if "clock" in condition:
         return subject.has_wrong_clock()
-    # A last resort, for a member that runs and does not heal by itself.
+    # A last resort, for a member that was started and does not heal by itself.
     is_stuck = subject.is_damaged and time.monotonic() - subject.started_at > CATCH_UP_S
-    return subject.is_running() and (subject.history is History.OWN or subject.is_misplaced or is_stuck)
+    is_started = subject.is_running() or subject.has_ended_by_itself()
+    return is_started and (subject.history is History.OWN or subject.is_misplaced or is_stuck)
 
 
 def follow(cluster: Cluster, advice: Advice) -> bool:

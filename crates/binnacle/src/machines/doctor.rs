@@ -85,7 +85,7 @@ async fn examine(cluster: &Cluster, Members { own, members, .. }: &Members) -> V
 
     let mut findings = quorum::check(members, &answered);
     findings.extend(silent);
-    if members.len() > 1 {
+    if members.len() > 1 && members.iter().any(|member| member.leader) {
         findings.extend(agreement::of_data(members, compare_data(cluster).await));
     }
     findings.extend(agreement::check(members, &answered));

@@ -94,7 +94,7 @@ pub(super) async fn report(
     server: &ApiServer,
 ) -> Result<Value> {
     let pki = &member.pki;
-    let data_dir = &member.plan.data_dir;
+    let data_dir = &member.setup.data_dir;
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let (began_ms, dir) = (now_ms(), data_dir.to_owned());
     let synced = tokio::task::spawn_blocking(move || sync_time(&dir)).await?;
@@ -115,7 +115,7 @@ pub(super) async fn report(
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
         backup: member.roster.past.backup_status().map(Backup::from),
-        certificates: certificates(&member.plan.name, pki.dir()),
+        certificates: certificates(&member.setup.name, pki.dir()),
         rotations,
         webhooks: webhooks.ok().and_then(Result::ok),
         ended_ms: now_ms(),

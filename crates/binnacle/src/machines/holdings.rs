@@ -55,11 +55,11 @@ pub(super) struct Comparison {
 
 impl Holdings {
     pub(super) async fn of(member: &Service) -> Result<Holdings> {
-        let Service { plan, roster, .. } = member;
+        let Service { setup, roster, .. } = member;
         let read_error = roster.handle.read_barrier().await.err().map(|error| error.to_string());
 
         let mut networks = network::own_networks();
-        networks.retain(|network| plan.service_ranges.all().iter().any(|range| range.overlaps(*network)));
+        networks.retain(|network| setup.service_ranges.all().iter().any(|range| range.overlaps(*network)));
 
         Ok(Holdings {
             id: format!("{:x}", roster.handle.identity().member_id),
@@ -68,9 +68,9 @@ impl Holdings {
             is_quarantined: roster.handle.status().quarantined,
             dir: member.dir.clone(),
             ctl_flags: ctl_flags(member),
-            config: plan.parts.file.clone(),
-            settings: plan.settings_in_use(),
-            given: plan.given_settings(),
+            config: setup.config_file.clone(),
+            settings: setup.settings_in_use.clone(),
+            given: setup.given_settings.clone(),
             of_cluster: Shared::read(roster, Freshness::Local).await?.0.settings,
             keys: keys(member)?,
             shadowed_networks: networks.iter().map(ToString::to_string).collect(),
@@ -106,8 +106,7 @@ fn keys(member: &Service) -> Result<BTreeMap<String, String>> {
         keys.insert(key.noun().to_owned(), member.pki.rotation(key)?.id);
     }
 
-    let file =
-        member.plan.parts.apiserver.encryption_file.clone().unwrap_or_else(|| member.pki.encryption_file());
+    let file = member.setup.encryption_file.clone().unwrap_or_else(|| member.pki.encryption_file());
     keys.insert("encryption of Secrets".to_owned(), fingerprint(&file).unwrap_or_default());
     Ok(keys)
 }

@@ -22,7 +22,6 @@ use tracing::warn;
 use super::JOIN_PATH;
 use super::agreed::Agreed;
 use super::token::JoinToken;
-use crate::cli::API_PORTS;
 use crate::folder::{self, Folder};
 
 pub(crate) const FILE: &str = "joined.json";
@@ -142,7 +141,7 @@ impl Invitation {
 fn host_and_port(url: &str) -> Option<(String, u16)> {
     let rest = url.strip_prefix("https://").unwrap_or(url);
     let uri: Uri = format!("https://{rest}").parse().ok().filter(|_| !rest.contains("://"))?;
-    Some((uri.host()?.to_owned(), uri.port_u16().unwrap_or(API_PORTS[0])))
+    Some((uri.host()?.to_owned(), uri.port_u16().unwrap_or(super::API_PORT)))
 }
 
 /// Returns this machine's address and the server's certificates, unverified. Sends nothing.

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::agreed::Agreed;
 use super::roster::{Freshness, Roster};
 use crate::folder::{self, Folder};
-use crate::member::Plan;
 
 pub(crate) const FILE: &str = "cluster.json";
 const KEY: &str = "/binnacle/cluster";
@@ -88,12 +87,11 @@ impl Record {
     }
 
     /// Tells the cluster how this member's flags have changed.
-    pub(crate) async fn publish(&mut self, roster: &Roster, plan: &Plan, dir: &Path) -> Result<()> {
-        let given = plan.given_settings();
+    pub(crate) async fn publish(&mut self, roster: &Roster, given: Agreed, dir: &Path) -> Result<()> {
         loop {
             let (known, revision) = Shared::read(roster, Freshness::Latest).await?;
             let mut shared = known.clone();
-            shared.folders.insert(plan.name.clone(), dir.to_string_lossy().into_owned().into());
+            shared.folders.insert(self.own.name.clone(), dir.to_string_lossy().into_owned().into());
             if let Some(published) = &self.own.published {
                 shared.settings = shared.settings.edited(published, &given);
             }

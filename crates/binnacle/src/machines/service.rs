@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
+use apimachinery::cidr::ServiceRanges;
 use apimachinery::status::Status;
 use apimachinery::version::Release;
 use apiserver::{ApiServer, MountedRequest, User};
@@ -30,24 +31,37 @@ use statuspage::Members;
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::agreed::Agreed;
 use super::changes::{Change, Changes};
 use super::join::{Application, Joined, Welcome};
 use super::record::Shared;
 use super::roster::{Entry, Freshness, Roster};
 use super::{PREFIX, health, holdings, token};
-use crate::member::Plan;
 use crate::network::Host;
 use crate::pki::{KeyPairFiles, Pki};
 
 pub(crate) struct Service {
-    /// As at the start.
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) setup: Setup,
     /// The member's folder.
     pub(crate) dir: PathBuf,
     pub(crate) roster: Roster,
     pub(crate) pki: Arc<Pki>,
     pub(crate) store: watch::Sender<OwnStore>,
     pub(crate) changes: Changes,
+}
+
+/// What the member was started with.
+pub(crate) struct Setup {
+    pub(crate) name: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) config_file: Option<PathBuf>,
+    /// Of `encryption-provider-config`.
+    pub(crate) encryption_file: Option<PathBuf>,
+    pub(crate) release: Release,
+    pub(crate) service_ranges: ServiceRanges,
+    pub(crate) simulated_nodes: u32,
+    pub(crate) settings_in_use: Agreed,
+    pub(crate) given_settings: Agreed,
 }
 
 #[derive(Clone)]
@@ -124,7 +138,7 @@ impl Service {
                 }
             }
         }
-        described["self"] = self.plan.name.as_str().into();
+        described["self"] = self.setup.name.as_str().into();
         Ok(described)
     }
 
@@ -166,9 +180,8 @@ impl Service {
                     .to_owned(),
             ));
         }
-        let plan = &self.plan;
-        if plan.parts.apiserver.encryption_file.is_some() && application.has_encryption_config == Some(false)
-        {
+        let setup = &self.setup;
+        if setup.encryption_file.is_some() && application.has_encryption_config == Some(false) {
             let why = "the cluster has an encryption-provider-config, without which this machine would store Secrets \
                        in the clear; copy that file, and name it in a --config";
             return Err(refusal(409, why.to_owned()));
@@ -183,10 +196,9 @@ impl Service {
         let welcome = Welcome {
             joined: Joined { name, members, settings },
             files: self.pki.shared_files()?,
-            service_ranges: plan.service_ranges.to_string(),
-            simulated_nodes: plan.simulated_nodes,
-            emulated_version: (plan.parts.release != Release::DEFAULT)
-                .then(|| plan.parts.release.to_string()),
+            service_ranges: setup.service_ranges.to_string(),
+            simulated_nodes: setup.simulated_nodes,
+            emulated_version: (setup.release != Release::DEFAULT).then(|| setup.release.to_string()),
         };
         Ok(serde_json::to_value(welcome)?)
     }

@@ -2,10 +2,11 @@
 //!
 //! Store and API server read the files again when they change. Not here: how they are made and checked (pki.rs).
 
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use kubeclient::{Cluster, Credentials, KubeConfig};
@@ -23,6 +24,7 @@ const SERVICE_NAMES: [&str; 4] =
     ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
+const CLOCK_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct Certificates {
     /// The CAs of clients.
@@ -65,13 +67,24 @@ pub(super) async fn renew(
     pki: Arc<Pki>,
     stop: CancellationToken,
 ) -> Result<()> {
-    while stop.run_until_cancelled(tokio::time::sleep(CHECK_PERIOD)).await.is_some() {
-        let plan = plan.borrow().clone();
-        if let Err(error) = issue_all(&plan, &pki) {
+    stop.run_until_cancelled(keep_valid(|| plan.borrow().clone(), &pki)).await;
+    Ok(())
+}
+
+/// Counts by the wall clock, so that a corrected clock soon replaces the certificates that a wrong one has issued.
+pub(super) async fn keep_valid(plan: impl Fn() -> Arc<Plan>, pki: &Pki) -> Infallible {
+    let mut checked = SystemTime::now();
+    loop {
+        tokio::time::sleep(CLOCK_PERIOD).await;
+        if checked.elapsed().is_ok_and(|elapsed| elapsed < CHECK_PERIOD) {
+            continue;
+        }
+
+        checked = SystemTime::now();
+        if let Err(error) = issue_all(&plan(), pki) {
             warn!(error = format!("{error:#}"), "failed to renew the certificates, retrying");
         }
     }
-    Ok(())
 }
 
 fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use replica::Lineage;
 use tracing::warn;
 
-use super::joining;
+use super::{FOUNDER, joining};
 use crate::config_file::Parts;
 use crate::folder::{self, Folder};
 use crate::machines::advice::Advice;
@@ -45,11 +45,13 @@ pub(super) async fn wait_for_address(host: &Host, record: &Record) -> Advertised
 
 /// For a folder that has served other machines, and now has neither data nor a member to get it from.
 pub(super) fn refuse_founding(folder: &Folder) -> Result<()> {
-    let advice = Advice { name: "", dir: Some(folder.path()) };
+    let advice = Advice { name: FOUNDER, dir: Some(folder.path()) };
     bail!(
         "{} has served a cluster, but its data directory is empty, and it knows no other member. Mount the disk, \
-         or restore a backup. To begin an empty cluster here: {}",
+         or restore a backup.\nIf other members run, and know this one as {FOUNDER}: {}\n\
+         If this is to be an empty cluster: {}",
         folder.path().display(),
+        advice.replace(),
         advice.reset()
     )
 }
@@ -111,14 +113,18 @@ pub(super) fn with_advice(error: anyhow::Error, dir: &Path) -> anyhow::Error {
         Unfit::NoMember(_) => return anyhow!("{error}\nTo join again: {}", advice.join()),
         Unfit::Data(_) if !record.has_other_members() => {
             return anyhow!(
-                "{error}\nIf other members run, and this machine is to join them: {}",
-                advice.join()
+                "{error}\nIf other members run, doctor on one of them says how to replace this one. Otherwise \
+                 see docs/disaster-recovery.md"
             );
         }
         Unfit::Key(_) if !record.has_other_members() => return error,
         Unfit::Key(_) => return anyhow!("{error}\nOr replace the member: {}", advice.replace()),
         Unfit::Data(_) => advice.catch_up(),
-        Unfit::Address { .. } => advice.replace(),
+        Unfit::Address { own, .. } => {
+            // The folder may be a copy of that of another member, which must stay.
+            let of_machine = record.members.iter().find(|(_, url)| url == own);
+            Advice { name: of_machine.map_or(advice.name, |(name, _)| name), ..advice }.replace()
+        }
     };
     if !folder::has_data(&dir) {
         return anyhow!("{error}\nIf the other members run: {repair}");

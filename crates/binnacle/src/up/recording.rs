@@ -22,7 +22,7 @@ pub(super) async fn begin(started: &Started) -> Result<()> {
     record.own.had_encryption_key = started.pki.encryption_file().exists();
 
     // A cluster with an alarm takes no write, and its members must start all the same.
-    if let Err(error) = record.publish(roster, &plan, started.folder.path()).await {
+    if let Err(error) = record.publish(roster, plan.given_settings(), started.folder.path()).await {
         warn!(
             error = format!("{error:#}"),
             "failed to record this member's settings in the cluster, retrying"
@@ -62,7 +62,7 @@ async fn update(started: &Started) -> Result<()> {
     record.write(&started.folder)?;
 
     if record.own.published != Some(started.plan.given_settings()) {
-        record.publish(roster, &started.plan, started.folder.path()).await?;
+        record.publish(roster, started.plan.given_settings(), started.folder.path()).await?;
         record.refresh(roster).await?;
         record.write(&started.folder)?;
     }

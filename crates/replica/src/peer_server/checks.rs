@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tonic::{Code, Request, Status};
 
 use super::{QUARANTINED_TEXT, Service, VOTES_LOST_TEXT};
+use crate::cluster::Cluster;
 use crate::codec::CodecError;
 use crate::fatal::FatalReason;
 use crate::lineage::{Admission, Call, Lineage};
@@ -62,7 +63,7 @@ impl Service {
             is_from_leader: role == Role::Leader,
             caller_was_added: self.was_added(from),
             receiver_was_added: self.was_added(self.cluster.me()),
-            receiver_is_alone: self.is_alone(),
+            receiver_is_alone: is_alone(&self.cluster),
         };
         match own.admit(call) {
             Admission::Accept => Ok(()),
@@ -83,11 +84,6 @@ impl Service {
                 )))
             }
         }
-    }
-
-    fn is_alone(&self) -> bool {
-        let me = self.cluster.me();
-        self.cluster.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).eq([me])
     }
 
     /// Only the members of `--initial-cluster` have a name in the log.
@@ -126,11 +122,8 @@ impl Service {
     /// Like `check`, for calls of leaders. A removed leader keeps followers that do not know of its removal yet; all
     /// other members refuse it, because members that `--force-new-cluster` left behind may elect one of themselves.
     pub(super) fn check_leader<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        // Restored data has another cluster id. The certificate shows that the caller is no stranger at a reused port.
         if id(request, CLUSTER_KEY)? != self.cluster.config.identity.cluster_id
-            && self.cluster.peers.lineage.get().is_restored()
-            && self.cluster.peers.tls.lock().is_some()
-            && self.is_alone()
+            && yields_to_former_cluster(&self.cluster)
         {
             self.stop_for_other_history(id(request, FROM_KEY)?);
         }
@@ -166,6 +159,17 @@ impl Service {
         let from = self.check_member(request)?;
         if self.voting.is_quarantined() { Err(Status::unavailable(QUARANTINED_TEXT)) } else { Ok(from) }
     }
+}
+
+/// Whether the call of another cluster's leader stops this member. Restored data has another cluster id, and a
+/// certificate shows that the caller is no stranger at a reused port. Once the member has acknowledged a write, it
+/// goes on: then the former members are the ones that came back by mistake.
+pub(crate) fn yields_to_former_cluster(cluster: &Cluster) -> bool {
+    cluster.peers.lineage.get().is_just_restored() && cluster.peers.tls.lock().is_some() && is_alone(cluster)
+}
+
+fn is_alone(cluster: &Cluster) -> bool {
+    cluster.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).eq([cluster.me()])
 }
 
 fn id<T>(request: &Request<T>, key: &str) -> Result<u64, Status> {

@@ -191,6 +191,11 @@ pub(super) async fn assemble(
         lifetime,
     };
     serve_peers(&parts, listeners, Arc::new(removed_by_force));
+    if peer_server::yields_to_former_cluster(&parts.cluster) {
+        // If that cluster still runs, its leader calls within this time.
+        tokio::time::sleep(2 * election_timeout).await;
+    }
+
     start_tasks(&parts);
     Ok(Handle::new(parts))
 }

@@ -83,8 +83,15 @@ fn of_leader(members: &[Member]) -> Finding {
 fn of_silent(member: &Member, error: &str, has_leader: bool) -> Finding {
     let name = member.label();
     let mut remedy = format!("start it: on {name} {}", advice(member).start());
+    if error.to_lowercase().contains("certificate") {
+        remedy += &format!("; if its clock is wrong: on {name} `timedatectl set-ntp true`");
+    }
     if has_leader {
         remedy += &format!("; if it is lost: `binnacle member remove {name}`, then `binnacle member token`");
+        remedy += &format!(
+            "; if it stays out and its log shows no way: on {name} stop it; {}",
+            advice(member).replace()
+        );
     }
     Problem(format!("{name} at {} does not answer: {error}", member.peer), remedy)
 }
