@@ -4,7 +4,7 @@
 # Each line says what connects to what; ends with a non-zero status at the first that does not.
 set -euo pipefail
 binnacle=$1 etcd=$2
-data=$(cd "$(dirname "$0")/../../crates/certificates/tests/data" && pwd)
+data=$(cd "$(dirname "$0")/../../crates/base/certificates/tests/data" && pwd)
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$work"' EXIT
 ports=(21379 21380 22379 22380 23443)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Three machines join by the commands of docs/machines.md, and a real kubelet runs a pod. Each machine is cut off in turn,
+# Three machines join by the commands of docs/guides/machines.md, and a real kubelet runs a pod. Each machine is cut off in turn,
 # then upgraded under load, and the keys are rotated. Usage: machines.sh BINNACLE [FOLDER of kubelet and kubectl].
 # With BINNACLE_OLD, the machines run that program until the upgrade. node.sh says what the script needs.
 # The machines are network namespaces on a bridge without a route out, and the script's own is the node.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of docs/operations.md, run on real processes: three members with TLS and users, a backup, a member lost for
+# The commands of docs/guides/operations.md, run on real processes: three members with TLS and users, a backup, a member lost for
 # good and replaced, a learner, a full quota. Usage: operations.sh BINNACLE [PORT]. Needs openssl and curl.
 # Ends with a non-zero status at the first command that does not do what the page says.
 set -euo pipefail

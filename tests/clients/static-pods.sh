@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `kubeadm init`, `join --control-plane` and `reset` run our image in their static pods, as docs/kubeadm.md says. Usage:
+# `kubeadm init`, `join --control-plane` and `reset` run our image in their static pods, as docs/guides/kubeadm.md says. Usage:
 # static-pods.sh IMAGE FOLDER, where IMAGE is the folder that `cargo xtask dist` makes, and FOLDER has kubeadm, kubelet and
 # kubectl. node.sh says what it needs.
 # Ends with a non-zero status at the first thing that does not work.

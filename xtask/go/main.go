@@ -5,7 +5,7 @@
 // "inline" for an embedded struct.
 //
 // `go run . vectors` reads lines with "apiVersion", "kind" and "sent", and adds what Go makes of each: "json" and
-// "protobuf". crates/apimachinery compares itself with them.
+// "protobuf". crates/api/apimachinery compares itself with them.
 package main
 
 import (

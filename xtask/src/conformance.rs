@@ -1,4 +1,4 @@
-//! Builds what Kubernetes' end-to-end tests need, and starts `tests/conformance/run.py`, which runs them.
+//! Builds what Kubernetes' end-to-end tests need, and starts `tests/kubernetes/conformance/run.py`, which runs them.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -38,10 +38,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let built =
         arguments.cache.build(&[FOR_TESTS, if arguments.simulated { &[] } else { FOR_NODES }].concat())?;
     let binary = arguments.binary.clone().map_or_else(|| build_binnacle(&root), Ok)?;
-    let mut command = Command::new(root.join("tests/conformance/run.py"));
+    let mut command = Command::new(root.join("tests/kubernetes/conformance/run.py"));
     command.args([binary, built.programs, built.sources]);
     command.args(arguments.simulated.then_some("--simulated")).args(&arguments.options);
-    let status = command.status().context("cannot run tests/conformance/run.py")?;
+    let status = command.status().context("cannot run tests/kubernetes/conformance/run.py")?;
     ensure!(status.success(), "the run failed: {status}");
     Ok(())
 }

@@ -67,7 +67,7 @@ const SUITES: &[Suite] = &[
         name: "drills",
         about: "what operators do and suffer on several machines: the kept scripts, and 40 seeds",
         script: r#"old=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)}
-                   tests/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/drills/scripts/* 1-40"#,
+                   tests/faults/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/faults/drills/scripts/* 1-40"#,
     },
     Suite {
         name: "etcd-e2e",
@@ -100,7 +100,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "limits",
         about: "small disks, quotas and memory budgets: each raises an alarm, and its way out heals",
-        script: "tests/limits/limits.py target/debug/binnacle {1..12}",
+        script: "tests/faults/limits/limits.py target/debug/binnacle {1..12}",
     },
     Suite {
         name: "crash",

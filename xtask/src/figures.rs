@@ -1,4 +1,4 @@
-//! Writes the table of figures in tests/faults/README.md from the results of runs: `report.json` of runs on real
+//! Writes the table of figures in tests/faults/processes/README.md from the results of runs: `report.json` of runs on real
 //! processes, and the JSON lines of the crash suite, the simulation and the zoo.
 //!
 //! Invariants: every number comes from a file of a run. Invalid runs are counted separately and add nothing else. A run
@@ -30,7 +30,7 @@ pub(crate) struct Arguments {
 
 const BEGIN: &str = "<!-- figures: cargo xtask figures -->";
 const END: &str = "<!-- end of figures -->";
-const PAGE: &str = "tests/faults/README.md";
+const PAGE: &str = "tests/faults/processes/README.md";
 const HEAD: [&str; 6] = ["level", "runs", "checked", "faults", "hours", "violations"];
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn the_table_has_the_form_in_which_it_is_written() {
-        check(include_str!("../../tests/faults/README.md")).unwrap();
+        check(include_str!("../../tests/faults/processes/README.md")).unwrap();
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Writes the table of built-in Kubernetes types (docs/formats.md, "Table of kinds").
+//! Writes the table of built-in Kubernetes types (docs/internals/formats.md, "Table of kinds").
 //!
 //! It combines three published sources. The OpenAPI definitions have names, types, required fields and merge rules of
 //! lists. The protobuf sources have tags. Go's types show which fields are pointers, and which are written when empty.
@@ -96,7 +96,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         subject = "Changes of the built-in types in";
     }
     let mut text = format!(
-        "# {subject} Kubernetes {}. Written by `cargo run -p xtask -- schema`, not by hand.\n# Format: docs/formats.md, \"Table of kinds\".\n",
+        "# {subject} Kubernetes {}. Written by `cargo run -p xtask -- schema`, not by hand.\n# Format: docs/internals/formats.md, \"Table of kinds\".\n",
         arguments.version
     );
     for lines in types.values() {

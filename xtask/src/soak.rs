@@ -1,8 +1,8 @@
 //! Runs fault tests for hours, each with the next seed, until the time is over or a run fails.
 //!
 //! Invariants: the first failed run ends the command with an error. All its files are kept, and their place is printed.
-//! Of successful runs, only the figures are kept, as one line of JSON each. Not here: the runs (tests/faults,
-//! tests/simulation, tests/crash).
+//! Of successful runs, only the figures are kept, as one line of JSON each. Not here: the runs (tests/faults/processes,
+//! tests/faults/simulation, tests/faults/crash).
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -35,13 +35,13 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Level {
-    /// Real processes (tests/faults).
+    /// Real processes (tests/faults/processes).
     #[value(name = "P", alias = "p")]
     P,
-    /// Simulated clusters (tests/simulation). A failure prints the command that repeats it.
+    /// Simulated clusters (tests/faults/simulation). A failure prints the command that repeats it.
     #[value(name = "S", alias = "s")]
     S,
-    /// Crash points of the log and of a member's directory (tests/crash), in turns.
+    /// Crash points of the log and of a member's directory (tests/faults/crash), in turns.
     #[value(name = "C", alias = "c")]
     C,
 }

@@ -1,4 +1,4 @@
-//! Builds Kubernetes' own programs from their Go modules, for `tests/upstream` and `tests/conformance`.
+//! Builds Kubernetes' own programs from their Go modules, for `tests/kubernetes/upstream` and `tests/kubernetes/conformance`.
 //!
 //! The control plane counts which of its statements have run, so that a comparison can say what it has not reached. The
 //! programs go into a cache outside `target`, because they take many minutes to build and do not change with this
@@ -153,7 +153,7 @@ impl<'a> Module<'a> {
     fn build(&self, program: Program, path: &Path) -> Result<()> {
         let package = match program {
             Program::Etcd => {
-                let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/etcd/build-etcd.sh");
+                let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/store/etcd/build-etcd.sh");
                 return output(Command::new(script).arg(ETCD_RELEASE).arg(path)).map(drop);
             }
             Program::Pause => {

@@ -29,10 +29,10 @@ const FEATURES: &str = "simulation/planted,crash/planted";
 const SUITES: [&str; 2] = ["simulation-zoo", "crash-zoo"];
 /// Sources of the bugs, and the names of their crates in the reports.
 const PLANTED: [(&str, &str); 4] = [
-    ("wal", include_str!("../../crates/wal/src/planted.rs")),
-    ("mvcc", include_str!("../../crates/mvcc/src/planted.rs")),
-    ("replica", include_str!("../../crates/replica/src/planted.rs")),
-    ("store", include_str!("../../crates/store/src/planted.rs")),
+    ("wal", include_str!("../../crates/store/wal/src/planted.rs")),
+    ("mvcc", include_str!("../../crates/store/mvcc/src/planted.rs")),
+    ("replica", include_str!("../../crates/store/replica/src/planted.rs")),
+    ("store", include_str!("../../crates/store/store/src/planted.rs")),
 ];
 /// Time limit for all seeds of one bug. A seed takes seconds, but up to fifty times as long on a busy machine.
 const BUG_TIME_MAX: Duration = Duration::from_secs(900);

@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_caller_is_the_last_two_parts_of_the_path() {
-        assert_eq!(caller(Some("crates/store/src/kv.rs"), Some(12)), "src/kv.rs:12");
+        assert_eq!(caller(Some("crates/store/store/src/kv.rs"), Some(12)), "src/kv.rs:12");
         assert_eq!(caller(Some("kv.rs"), None), "kv.rs:0");
     }
 }

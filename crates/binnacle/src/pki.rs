@@ -325,7 +325,7 @@ fn check_time(path: &Path, pem: &str) -> Result<()> {
     ensure!(
         validity.is_valid(),
         "{} is valid from {} to {}, but the clock of this machine says {:.0}; set the clock. If it is right, see \
-         \"The clock is wrong\" in docs/disaster-recovery.md",
+         \"The clock is wrong\" in docs/guides/disaster-recovery.md",
         path.display(),
         validity.not_before,
         validity.not_after,

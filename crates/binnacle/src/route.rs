@@ -1,6 +1,6 @@
 //! `binnacle route`: sets, removes and lists the routes of Services.
 //!
-//! Not here: their format (crates/rehearsal), following them (crates/storage).
+//! Not here: their format (crates/api/rehearsal), following them (crates/apiserver/storage).
 
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::meta;

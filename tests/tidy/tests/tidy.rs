@@ -292,8 +292,9 @@ fn only_the_simulation_and_the_crash_suite_ask_for_planted_bugs() {
     for path in tracked("Cargo.toml") {
         let text = fs::read_to_string(&path).unwrap();
         let asks = text.lines().filter(|line| !line.starts_with('#') && line.contains("planted"));
-        let owner =
-            ["tests/simulation/", "tests/crash/"].iter().any(|owner| relative(&path).starts_with(owner));
+        let owner = ["tests/faults/simulation/", "tests/faults/crash/"]
+            .iter()
+            .any(|owner| relative(&path).starts_with(owner));
         for line in asks.filter(|line| !owner && *line != "planted = []") {
             problems.push(format!("{}: {line}", relative(&path)));
         }
@@ -305,7 +306,7 @@ fn only_the_simulation_and_the_crash_suite_ask_for_planted_bugs() {
 #[test]
 fn planted_bugs_cannot_be_in_a_release_build() {
     let refuses = "#[cfg(all(feature = \"planted\", not(debug_assertions)))]\ncompile_error!";
-    let switch = fs::read_to_string(root().join("crates/wal/src/planted/switch.rs")).unwrap();
+    let switch = fs::read_to_string(root().join("crates/store/wal/src/planted/switch.rs")).unwrap();
     assert!(switch.contains(refuses), "planted bugs may be in a release build");
     let release = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(!release.contains("debug-assertions"), "a profile may turn them on");
@@ -349,8 +350,8 @@ fn every_task_of_the_program_has_an_owner() {
     for path in tracked(".rs") {
         let name = relative(&path);
         let is_program = name.starts_with("crates/") && name.contains("/src/") && !name.contains("/tests");
-        let is_excused = AWAITED.iter().any(|file| name == format!("crates/replica/src/{file}"));
-        if !is_program || is_excused || name.starts_with("crates/supervise/") {
+        let is_excused = AWAITED.iter().any(|file| name == format!("crates/store/replica/src/{file}"));
+        if !is_program || is_excused || name.starts_with("crates/base/supervise/") {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
@@ -448,7 +449,7 @@ fn functions_that_documents_name_exist() {
 
 #[test]
 fn the_package_has_the_settings_of_the_manual() {
-    let manual = fs::read_to_string(root().join("docs/operations.md")).unwrap();
+    let manual = fs::read_to_string(root().join("docs/guides/operations.md")).unwrap();
     let packed = fs::read_to_string(root().join("xtask/packaging/binnacle-store.default")).unwrap();
     let shown = manual.lines().filter(|line| line.starts_with("ETCD_"));
     let packed =
@@ -467,7 +468,7 @@ fn the_changelog_begins_with_the_version_of_the_workspace() {
 #[test]
 fn the_program_needs_no_flags_of_this_folder() {
     let mut problems = Vec::new();
-    let may_use = "crates/apiserver/src/command.rs";
+    let may_use = "crates/apiserver/apiserver/src/command.rs";
     for path in tracked(".rs").iter().filter(|path| relative(path).starts_with("crates/")) {
         if relative(path) != may_use && fs::read_to_string(path).unwrap().contains("tokio_unstable") {
             problems.push(format!("{} needs a flag that `cargo install` does not set", relative(path)));

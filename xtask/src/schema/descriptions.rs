@@ -1,4 +1,4 @@
-//! Writes the descriptions of Kubernetes' types and fields, in the format of crates/openapi/src/descriptions.rs.
+//! Writes the descriptions of Kubernetes' types and fields, in the format of crates/api/openapi/src/descriptions.rs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -40,7 +40,7 @@ pub(crate) async fn run(options: Doctor) -> Result<()> {
     let cluster = Cluster::open(&options.access)?;
     let members = cluster.members().await.context(
         "no member answers. Start them; one that waits says in its log for what. If most are lost for good, see \
-         docs/disaster-recovery.md",
+         docs/guides/disaster-recovery.md",
     )?;
 
     let mut problems = 0;

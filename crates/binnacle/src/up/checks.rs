@@ -35,7 +35,7 @@ pub(super) async fn wait_for_address(host: &Host, record: &Record) -> Advertised
             warn!(
                 reason,
                 "waiting for the address {host}, at which the other machines know this member. If it has changed \
-                 for good, see docs/disaster-recovery.md"
+                 for good, see docs/guides/disaster-recovery.md"
             );
         }
         attempts += 1;
@@ -114,7 +114,7 @@ pub(super) fn with_advice(error: anyhow::Error, dir: &Path) -> anyhow::Error {
         Unfit::Data(_) if !record.has_other_members() => {
             return anyhow!(
                 "{error}\nIf other members run, doctor on one of them says how to replace this one. Otherwise \
-                 see docs/disaster-recovery.md"
+                 see docs/guides/disaster-recovery.md"
             );
         }
         Unfit::Key(_) if !record.has_other_members() => return error,

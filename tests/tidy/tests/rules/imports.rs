@@ -18,7 +18,7 @@ fn the_modules_of_a_crate_import_each_other_in_no_circle() {
     let mut problems = Vec::new();
     for lib in tracked("/src/lib.rs").iter().filter(|path| path.starts_with(root().join("crates"))) {
         let lib = relative(lib);
-        let name = lib.split('/').nth(1).unwrap();
+        let name = lib.trim_end_matches("/src/lib.rs");
         let read = |file: &Path| fs::read_to_string(root().join(file)).ok();
         if let Some(circle) = shortest_circle(Path::new(&lib), &read) {
             problems.push(format!("{name} has a circle:\n  {}", circle.join("\n  ")));

@@ -34,7 +34,7 @@ pub(super) fn of_data(members: &[Member], compared: Result<Comparison>) -> Vec<F
             ),
             None => Problem(
                 format!("the members hold different data at revision {revision}, and no majority agrees"),
-                "start all members; if they run, see docs/disaster-recovery.md".to_owned(),
+                "start all members; if they run, see docs/guides/disaster-recovery.md".to_owned(),
             ),
         });
     problems.collect()

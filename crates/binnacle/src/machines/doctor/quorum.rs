@@ -44,7 +44,7 @@ pub(super) fn check(members: &[Member], answers: &[(&str, Answer)]) -> Vec<Findi
             member.alarms.iter().filter(|alarm| !alarm.contains("no leader") && alarms.insert(*alarm))
         {
             let flags = holdings.map(|holdings| format!("{} ", holdings.ctl_flags)).unwrap_or_default();
-            let mut remedy = "remove its cause (docs/disaster-recovery.md)".to_owned();
+            let mut remedy = "remove its cause (docs/guides/disaster-recovery.md)".to_owned();
             if alarm.contains("alarm") {
                 remedy += &format!(", then on {name} `binnacle ctl {flags}alarm disarm`");
             }

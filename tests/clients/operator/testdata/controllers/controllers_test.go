@@ -1,4 +1,4 @@
-// What BINNACLE_CONTROLLERS adds to envtest. The command of docs/test-an-operator.md runs it, and sets the variable.
+// What BINNACLE_CONTROLLERS adds to envtest. The command of docs/guides/test-an-operator.md runs it, and sets the variable.
 package controllers
 
 import (

@@ -1,0 +1,8 @@
+//! What API server, simulated nodes and command line agree on: which nodes are simulated, how their pods behave, and
+//! where calls to their Services go.
+//!
+//! Invariant: pure. Not here: the simulation itself (crates/control/simulator), the calls (crates/apiserver/storage).
+
+pub mod nodes;
+pub mod pods;
+pub mod routes;

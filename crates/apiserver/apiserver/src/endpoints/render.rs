@@ -1,0 +1,272 @@
+//! Encodes stored objects for responses and watch events: whole, in lists, as table rows, or only their metadata.
+//!
+//! Invariant: JSON responses copy the text of records; trees are only needed for table cells, YAML and protobuf.
+//! Not here: selecting objects (crates/apiserver/storage); choosing the format, and gzip (crates/apiserver/apirequest).
+
+mod list_body;
+
+use std::sync::Arc;
+
+use apimachinery::kinds::Resource;
+use apimachinery::status::Status;
+use apimachinery::{Value, managed_fields, meta, protobuf, table};
+use apirequest::negotiate::{self, Format, OutputFormat, RowObject, Shape, respond, text_bytes};
+use apirequest::response::write_json;
+use apirequest::{Body, now_s};
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HeaderValue, WARNING};
+use http::{Response, StatusCode};
+use http_body_util::BodyExt;
+use registry::Write;
+use serde_json::json;
+use storage::ListMeta;
+use storage::object::Object;
+use storage::record::Record;
+
+use list_body::ListBody;
+
+/// One stored object.
+pub(crate) fn object(
+    output: &OutputFormat,
+    code: StatusCode,
+    resource: &Resource,
+    object: &Object,
+) -> Result<Response<Body>, Status> {
+    let record = object.record();
+    let bytes = match output.shape {
+        Shape::Object if output.format == Format::Protobuf => {
+            let raw = record.raw_protobuf(resource.type_name).map_err(Status::internal)?;
+            Bytes::from(protobuf::encode_envelope(&resource.api_version(), &resource.kind, raw))
+        }
+        Shape::Object => {
+            let begin = begin(&resource.kind, &resource.api_version());
+            let text = match record.text().starts_with(&begin) {
+                true => record.text().clone(),
+                false => Bytes::from([&begin[..], record.tail()].concat()),
+            };
+            text_bytes(output, text)?
+        }
+        Shape::Table(version) => {
+            let mut rows = Vec::new();
+            write_row(&mut rows, output, resource, record, version, now_s());
+            let list_meta = ListMeta { revision: object.revision(), ..ListMeta::default() };
+            text_bytes(output, table_text(Some(resource), version, &list_meta.to_value(), &rows).into())?
+        }
+        Shape::Metadata(version) => {
+            let mut text = Vec::new();
+            write_metadata(&mut text, resource, record.metadata(), version);
+            text_bytes(output, text.into())?
+        }
+    };
+    Ok(respond(output, code, bytes))
+}
+
+/// The result of a write. A dry run repeats the `selfLink` and the `resourceVersion` that no stored text has.
+pub(crate) fn written(
+    output: &OutputFormat,
+    code: StatusCode,
+    write: &Write<'_>,
+    result: &Object,
+) -> Result<Response<Body>, Status> {
+    if write.options.dry_run && output.shape == Shape::Object {
+        let sent = meta::of(result.value());
+        if sent.field("selfLink").is_some() || result.revision() == 0 && !sent.resource_version().is_empty() {
+            let mut value = typed(write.resource, result.value());
+            managed_fields::unfold(&mut value);
+            return negotiate::value(output, code, &value);
+        }
+    }
+    object(output, code, write.resource, result)
+}
+
+/// A list of stored objects.
+pub(crate) fn list(
+    output: &OutputFormat,
+    resource: &Resource,
+    list_meta: &ListMeta,
+    items: Vec<Arc<Record>>,
+) -> Result<Response<Body>, Status> {
+    let text = match output.shape {
+        Shape::Object => return objects(output, resource, list_meta, items),
+        Shape::Table(version) => {
+            let (now_s, mut rows) = (now_s(), Vec::new());
+            for (index, record) in items.iter().enumerate() {
+                if index > 0 {
+                    rows.push(b',');
+                }
+                write_row(&mut rows, output, resource, record, version, now_s);
+            }
+            table_text(Some(resource), version, &list_meta.to_value(), &rows)
+        }
+        Shape::Metadata(version) => {
+            let api_version = format!("meta.k8s.io/{version}");
+            let mut out = begin_list("PartialObjectMetadataList", &api_version, &list_meta.to_value());
+            for (index, record) in items.iter().enumerate() {
+                if index > 0 {
+                    out.push(b',');
+                }
+                write_metadata(&mut out, resource, record.metadata(), version);
+            }
+            out.extend_from_slice(b"]}");
+            out
+        }
+    };
+    Ok(respond(output, StatusCode::OK, text_bytes(output, text.into())?))
+}
+
+fn objects(
+    output: &OutputFormat,
+    resource: &Resource,
+    list_meta: &ListMeta,
+    items: Vec<Arc<Record>>,
+) -> Result<Response<Body>, Status> {
+    let mut metadata = list_meta.to_value();
+    if resource.custom.is_some() {
+        // As upstream, lists of custom objects always contain `continue`; items contain their type.
+        metadata["continue"] = json!(list_meta.continue_token);
+    }
+    let api_version = resource.api_version();
+    if output.format == Format::Protobuf {
+        let raw = items.iter().map(|record| record.raw_protobuf(resource.type_name).map(Bytes::as_ref));
+        let raw = raw.collect::<Result<Vec<&[u8]>, _>>().map_err(Status::internal)?;
+        let list = protobuf::encode_list(&api_version, &resource.list_kind, &metadata, raw);
+        return Ok(respond(output, StatusCode::OK, list.map_err(Status::internal)?.into()));
+    }
+    let item_begin = match resource.custom {
+        Some(_) => begin(&resource.kind, &api_version),
+        None => b"{".to_vec(),
+    };
+    let body = ListBody::new(begin_list(&resource.list_kind, &api_version, &metadata), item_begin, items);
+    if output.format == Format::Json && !output.pretty {
+        let mut response = Response::new(body.boxed_unsync());
+        response.headers_mut().insert(CONTENT_TYPE, apirequest::response::JSON);
+        return Ok(response);
+    }
+    Ok(respond(output, StatusCode::OK, text_bytes(output, body.into_text().into())?))
+}
+
+/// `{"kind":"Pod","apiVersion":"v1",`, the text before `Record::tail`.
+pub(crate) fn begin(kind: &str, api_version: &str) -> Vec<u8> {
+    let mut out = Vec::with_capacity(64);
+    out.extend_from_slice(b"{\"kind\":");
+    write_json(&mut out, kind);
+    out.extend_from_slice(b",\"apiVersion\":");
+    write_json(&mut out, api_version);
+    out.push(b',');
+    out
+}
+
+/// The list up to and including the bracket before the items.
+fn begin_list(kind: &str, api_version: &str, metadata: &Value) -> Vec<u8> {
+    let mut out = begin(kind, api_version);
+    out.extend_from_slice(b"\"metadata\":");
+    write_json(&mut out, metadata);
+    out.extend_from_slice(b",\"items\":[");
+    out
+}
+
+/// The tree with `kind` and `apiVersion` first.
+pub(crate) fn typed(resource: &Resource, value: &Value) -> Value {
+    let mut fields = apimachinery::Object::new();
+    fields.insert("kind".to_owned(), json!(resource.kind));
+    fields.insert("apiVersion".to_owned(), json!(resource.api_version()));
+    let others = value.as_object().into_iter().flatten();
+    let others = others.filter(|(name, _)| !matches!(name.as_str(), "kind" | "apiVersion"));
+    fields.extend(others.map(|(name, field)| (name.clone(), field.clone())));
+    Value::Object(fields)
+}
+
+/// A `PartialObjectMetadata` around the text of an object's metadata.
+pub(crate) fn write_metadata(out: &mut Vec<u8>, resource: &Resource, metadata: &[u8], version: &str) {
+    out.extend_from_slice(&begin("PartialObjectMetadata", &format!("meta.k8s.io/{version}")));
+    out.extend_from_slice(b"\"metadata\":");
+    if let Some(annotation) = resource.options().field_annotation {
+        let mut metadata: Value = serde_json::from_slice(metadata).unwrap_or_default();
+        remove_annotation(&mut metadata, annotation);
+        write_json(out, &metadata);
+    } else {
+        out.extend_from_slice(metadata);
+    }
+    out.push(b'}');
+}
+
+fn remove_annotation(metadata: &mut Value, key: &str) {
+    let Some(fields) = metadata.as_object_mut() else { return };
+    let annotations = fields.get_mut("annotations").and_then(Value::as_object_mut);
+    let left = annotations.map(|annotations| {
+        annotations.shift_remove(key);
+        annotations.len()
+    });
+    if left == Some(0) {
+        fields.shift_remove("annotations");
+    }
+}
+
+/// One row of a table.
+pub(crate) fn write_row(
+    out: &mut Vec<u8>,
+    output: &OutputFormat,
+    resource: &Resource,
+    record: &Record,
+    version: &str,
+    now_s: i64,
+) {
+    // Columns of custom definitions may refer to any field.
+    let tree = if resource.custom.is_some() { record.decode() } else { record.decode_shown() };
+    out.extend_from_slice(b"{\"cells\":");
+    write_json(out, &table::cells(resource, &tree, now_s));
+    if let Some(condition) = table::row_condition(resource, &tree) {
+        out.extend_from_slice(b",\"conditions\":");
+        write_json(out, &[condition]);
+    }
+    out.extend_from_slice(b",\"object\":");
+    match output.row_object {
+        RowObject::None => out.extend_from_slice(b"null"),
+        RowObject::Metadata => write_metadata(out, resource, record.metadata(), version),
+        RowObject::Object => {
+            out.extend_from_slice(&begin(&resource.kind, &resource.api_version()));
+            out.extend_from_slice(record.tail());
+        }
+    }
+    out.push(b'}');
+}
+
+/// Without `resource`, the column definitions are omitted, as in every watch event after the first.
+pub(crate) fn table_text(
+    resource: Option<&Resource>,
+    version: &str,
+    metadata: &Value,
+    rows: &[u8],
+) -> Vec<u8> {
+    let columns: Option<Vec<Value>> = resource.map(|resource| {
+        let columns = table::columns(resource);
+        columns
+            .iter()
+            .map(|column| {
+                json!({
+                    "name": column.name, "type": column.type_, "format": column.format,
+                    "description": column.description, "priority": column.priority,
+                })
+            })
+            .collect()
+    });
+    let mut out = begin("Table", &format!("meta.k8s.io/{version}"));
+    out.extend_from_slice(b"\"metadata\":");
+    write_json(&mut out, metadata);
+    out.extend_from_slice(b",\"columnDefinitions\":");
+    write_json(&mut out, &columns);
+    out.extend_from_slice(b",\"rows\":[");
+    out.extend_from_slice(rows);
+    out.extend_from_slice(b"]}");
+    out
+}
+
+/// Adds `Warning: 299 - "text"` headers.
+pub(crate) fn warn(response: &mut Response<Body>, warnings: &[String]) {
+    for warning in warnings {
+        let text = warning.replace('\\', "\\\\").replace('"', "\\\"").replace(char::is_control, " ");
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{text}\"").as_bytes()) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+}

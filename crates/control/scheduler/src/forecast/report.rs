@@ -1,0 +1,111 @@
+//! The answer of a forecast. Its JSON is what `binnacle explain --json` prints (docs/guides/plan-capacity.md).
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::remedy::Remedy;
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Forecast {
+    /// Of the state that was read.
+    pub resource_version: String,
+    /// No pod is pending, blocked, lost or refused.
+    pub fits: bool,
+    /// The nodes that are drained or lost.
+    pub nodes: Vec<String>,
+    /// Each pod that the change concerns.
+    pub pods: Vec<PodOutcome>,
+    /// Budgets that block an eviction, or have too few healthy pods for a while or for good.
+    pub budgets: Vec<BudgetOutcome>,
+    /// For the first owners of pending pods.
+    pub advice: Vec<Advice>,
+    /// Alternatives, the best first.
+    pub missing: Vec<MissingNodes>,
+    /// What the forecast could not take into account.
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PodOutcome {
+    pub namespace: String,
+    /// A pod that moves is replaced by one with another name, which is not known yet. So is that of a new pod.
+    pub name: String,
+    /// Such as `Deployment/web`; for a pod without a controller `Pod/NAME`.
+    pub owner: String,
+    pub fate: Fate,
+    /// Its node before and after the change.
+    pub from: Option<String>,
+    pub to: Option<String>,
+    pub reason: Option<String>,
+}
+
+/// In the order of their importance to a reader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Fate {
+    /// Admission does not let it be created.
+    Refused,
+    /// It, or the pod that replaces it, gets no node.
+    Pending,
+    /// A disruption budget does not let it be evicted.
+    Blocked,
+    /// Nothing replaces it.
+    Lost,
+    Moves,
+    Starts,
+    /// It is not needed any more.
+    Ends,
+    Stays,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BudgetOutcome {
+    pub namespace: String,
+    pub name: String,
+    pub desired_healthy: i64,
+    /// Healthy pods before the change, at the worst moment, and at the end.
+    pub before: i64,
+    pub lowest: i64,
+    pub after: i64,
+    /// Pods that it does not let be evicted.
+    pub blocked: usize,
+}
+
+/// What would have to change for the pending pods of an owner.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Advice {
+    pub namespace: String,
+    pub owner: String,
+    pub remedies: Vec<Remedy>,
+}
+
+/// How many more nodes of one pool the change needs.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct MissingNodes {
+    /// `None` for nodes without the label of a pool.
+    pub pool: Option<String>,
+    /// A node that the new ones are copies of.
+    pub like: String,
+    pub nodes: usize,
+    /// The new nodes by zone.
+    pub zones: BTreeMap<String, usize>,
+    /// Pods that no node of this pool helps.
+    pub still_pending: usize,
+}
+
+impl Fate {
+    /// Whether somebody would have to act.
+    pub(super) fn is_trouble(self) -> bool {
+        self <= Fate::Lost
+    }
+}

@@ -1,8 +1,0 @@
-//! What API server, simulated nodes and command line agree on: which nodes are simulated, how their pods behave, and
-//! where calls to their Services go.
-//!
-//! Invariant: pure. Not here: the simulation itself (crates/simulator), the calls (crates/storage).
-
-pub mod nodes;
-pub mod pods;
-pub mod routes;

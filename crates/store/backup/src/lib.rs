@@ -1,0 +1,45 @@
+//! The past of a store: its continuous backup to a folder or S3, restore to a revision or a time, and the history of
+//! keys.
+//!
+//! A backup is a chain of segments, each with about a second of changes, and now and then a base with the whole state.
+//! Format: docs/internals/formats.md, "Continuous backup". Invariants:
+//! - The backup reads what a member has applied, as a watcher does. No write of the store waits for it.
+//! - A file is verified before anything in it is used, and an error names it.
+//! - Clusters never share files, also if they have the same target.
+//!
+//! Not here: flags and gRPC (store), the command line (binnacle).
+
+// The files.
+mod archive;
+mod error;
+mod file;
+mod key;
+mod messages;
+mod s3;
+mod settings;
+mod target;
+
+// Writing them.
+mod base;
+mod clock;
+mod continuous;
+mod shared;
+mod upkeep;
+mod writer;
+
+// Reading them.
+mod history;
+mod restore;
+mod survey;
+
+pub use archive::Archive;
+pub use continuous::Backup;
+pub use error::Error;
+pub use history::{Answer, History, Query};
+pub use key::Key;
+pub use messages::{Change, Files, Moment};
+pub use restore::{Point, Progress, Wanted};
+pub use settings::Settings;
+pub use shared::Status;
+pub use survey::Survey;
+pub use target::Target;

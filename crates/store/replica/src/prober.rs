@@ -1,0 +1,70 @@
+//! Periodically checks that every other member answers, and measures the round trip for `/metrics`. A member without a
+//! leader logs which members it waits for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::Cluster;
+use crate::codec::Question;
+use crate::config::{Config, Member};
+use crate::raft_types::Node;
+
+/// Time between two probes of each member. Source: etcd rafthttp `proberInterval`.
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+/// Rounds of probes between two log lines about the missing leader.
+const ROUNDS_PER_LINE: u64 = 8;
+
+pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
+    let mut leaderless_rounds = 0;
+    loop {
+        let me = cluster.me();
+        // From the log, not only the applied membership, because a joining member has connections earlier.
+        let membership = cluster.raft.metrics().borrow_watched().membership_config.clone();
+        let others = membership.nodes().filter(|(id, _)| **id != me);
+        let mut nodes: Vec<(u64, Node)> = others.map(|(id, node)| (*id, node.clone())).collect();
+        if membership.nodes().next().is_none() {
+            // No leader has contacted this member yet. If it was removed meanwhile, it learns that only by asking.
+            nodes = first_members(&cluster.config, me);
+        }
+        cluster.peers.meters.keep(&nodes);
+        let probes = nodes.iter().map(async |(member, node)| {
+            let begin = Instant::now();
+            let timeout = cluster.peers.first_answer_timeout();
+            let answer = cluster.peers.ask(*member, node, &Question::WhoAreYou, timeout).await;
+            cluster.peers.meters.of(*member).probed(answer.is_ok().then(|| begin.elapsed()));
+            answer.err().map(|error| format!("{} ({error})", node.peer_urls.join(",")))
+        });
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = async {
+                let failures = futures_util::future::join_all(probes).await;
+                leaderless_rounds = if cluster.leader().is_some() { 0 } else { leaderless_rounds + 1 };
+                // One round without a leader is an ordinary election.
+                if leaderless_rounds % ROUNDS_PER_LINE == 2 {
+                    tracing::warn!(
+                        members = nodes.len() + 1,
+                        no_answer_from = failures.into_iter().flatten().collect::<Vec<_>>().join("; "),
+                        "no leader: waiting for a majority of the members. If they are lost for good, see \
+                         docs/guides/disaster-recovery.md"
+                    );
+                }
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            } => {}
+        }
+    }
+}
+
+/// The members that this one was started with.
+fn first_members(config: &Config, me: u64) -> Vec<(u64, Node)> {
+    let others = config.initial_members.iter().filter(|member| member.id != me);
+    let node = |member: &Member| Node {
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.clone(),
+        joining: false,
+    };
+    others.map(|member| (member.id, node(member))).collect()
+}

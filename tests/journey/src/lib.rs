@@ -1,1 +1,0 @@
-//! The main end-to-end test; see `tests/journey/main.rs`.

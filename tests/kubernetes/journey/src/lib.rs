@@ -1,0 +1,1 @@
+//! The main end-to-end test; see `tests/kubernetes/journey/main.rs`.
