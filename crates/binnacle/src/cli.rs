@@ -18,12 +18,12 @@ use std::time::Duration;
 use apimachinery::cidr::ServiceRanges;
 use apimachinery::version::{Release, ReleaseError};
 use clap::{Args, Parser, Subcommand};
+use machines::network::Host;
+use pki::rotation::Key;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::clusters::{Background, Down, Format, Kubeconfig, KubeconfigAction, Lifetime};
 pub(crate) use self::explain::Explain;
-use crate::network::Host;
-use crate::pki::rotation::Key;
 
 /// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
 const HELP: &str = "\
@@ -170,7 +170,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "URL", conflicts_with = "encrypt_secrets")]
     pub(crate) join: Option<String>,
     /// For --join, as printed by `up --advertise` or `member token`. The program takes it out of its command line
-    #[arg(long, env = crate::machines::token::VARIABLE, hide_env_values = true)]
+    #[arg(long, env = machines::token::VARIABLE, hide_env_values = true)]
     pub(crate) token: Option<String>,
     /// Encrypt Secrets in the store, with a key in the folder. Members that join later get the key
     #[arg(long)]
@@ -352,7 +352,7 @@ pub(crate) struct MemberProcess {
     pub(crate) emulated_version: Release,
     #[arg(long, hide = true, default_value_t = 0)]
     pub(crate) nodes: u32,
-    #[arg(long, hide = true, default_value = crate::folder::EARLIER_SERVICE_RANGE)]
+    #[arg(long, hide = true, default_value = machines::folder::EARLIER_SERVICE_RANGE)]
     pub(crate) service_cluster_ip_range: ServiceRanges,
     #[arg(long, hide = true, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,

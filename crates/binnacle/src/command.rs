@@ -12,9 +12,12 @@ use ctl::Program;
 use tracing::Level;
 
 use crate::cli::{Cli, Command, Member};
+use crate::commands::{
+    self, backup, clusters, doctor, explain, history, kubeconfig, local_cluster, manual, node_config,
+    offline, recover, rotate, route, status_page, top, up,
+};
 use crate::logging::{self, Format};
-use crate::{clusters, detach, envtest, recover, route, user_kubeconfig};
-use crate::{explain, local_cluster, machines, manual, member, restore, shell, status_page, top, up};
+use crate::{detach, envtest, member};
 
 /// Names of replaced programs under which the binary can be started, and the subcommand for each.
 const PROGRAM_NAMES: &[(&str, &str)] = &[
@@ -54,7 +57,7 @@ pub fn main() -> ExitCode {
         Command::LocalCluster(options) if detach::is_wanted(&options.background) => block_on(detach::run()),
         Command::Down(options) => block_on(clusters::down(options)),
         Command::List(format) => exit_code(clusters::list(&format)),
-        Command::Kubeconfig(options) => exit_code(user_kubeconfig::run(options)),
+        Command::Kubeconfig(options) => exit_code(kubeconfig::run(options)),
         Command::Version(format) => exit_code(clusters::version(&format)),
         Command::Up(options) => serve(up::run(*options)),
         Command::LocalCluster(options) => block_on(local_cluster::run(options)),
@@ -71,16 +74,16 @@ pub fn main() -> ExitCode {
             logging::install(Format::Json, Level::INFO);
             serve(member::run(options))
         }
-        Command::Member(options) => block_on(machines::commands::run(options)),
-        Command::NodeConfig(options) => block_on(machines::node_config::run(options)),
-        Command::Doctor(options) => block_on(machines::doctor::run(options)),
+        Command::Member(options) => block_on(commands::member::run(options)),
+        Command::NodeConfig(options) => block_on(node_config::run(options)),
+        Command::Doctor(options) => block_on(doctor::run(options)),
         Command::Recover(options) => block_on(up::repair::recover(options)),
-        Command::Backup(options) => block_on(crate::backups::run(options)),
-        Command::History(options) => block_on(crate::history::show(options)),
-        Command::Undelete(options) => block_on(crate::history::undelete(options)),
-        Command::Rotate(options) => block_on(machines::rotate::run(options)),
+        Command::Backup(options) => block_on(backup::run(options)),
+        Command::History(options) => block_on(history::show(options)),
+        Command::Undelete(options) => block_on(history::undelete(options)),
+        Command::Rotate(options) => block_on(rotate::run(options)),
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "restore") => {
-            restore::store_restore(&forwarded.arguments[1..])
+            offline::store_restore(&forwarded.arguments[1..])
         }
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "gateway") => {
             let arguments = forwarded.arguments.into_iter().skip(1).collect();
@@ -106,8 +109,8 @@ pub fn main() -> ExitCode {
             logging::install(Format::Json, Level::INFO);
             controllers::command::main(forwarded.arguments)
         }
-        Command::Ctl(forwarded) => ctl::main(Program::Etcdctl, forwarded.arguments, restore::OFFLINE),
-        Command::Utl(forwarded) => ctl::main(Program::Etcdutl, forwarded.arguments, restore::OFFLINE),
+        Command::Ctl(forwarded) => ctl::main(Program::Etcdctl, forwarded.arguments, offline::OFFLINE),
+        Command::Utl(forwarded) => ctl::main(Program::Etcdutl, forwarded.arguments, offline::OFFLINE),
     }
 }
 
@@ -147,7 +150,7 @@ fn exit_code(result: anyhow::Result<impl Termination>) -> ExitCode {
     match result {
         Ok(outcome) => outcome.report(),
         Err(error) => {
-            eprintln!("binnacle: {}", shell::printable_lines(&format!("{error:#}")));
+            eprintln!("binnacle: {}", terminal::printable_lines(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }

@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use apimachinery::version::Release;
+use machines::agreed::Agreed;
 use serde_json::{Map, Value};
 use tracing::warn;
-
-use crate::machines::agreed::Agreed;
 
 /// Flags that `up` sets or cannot honour, by the beginnings of their names, and what to do instead.
 type Refused = &'static [(&'static [&'static str], &'static str)];

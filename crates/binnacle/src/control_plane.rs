@@ -6,8 +6,9 @@ use std::time::Duration;
 use apimachinery::version::Release;
 
 use crate::cli::Up;
+use crate::commands::up;
 use crate::host::{ANY_PORT, Context, Error, Host};
-use crate::{member, up};
+use crate::member;
 
 /// A client on the thread that drops the control plane cannot close its connection meanwhile.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(100);

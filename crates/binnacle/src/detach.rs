@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use rustix::process::{Pid, Signal, kill_process};
+use terminal::{quoted_path, say};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
 use crate::cli::Background;
-use crate::shell::{quoted_path, say};
 use crate::{running, signals};
 
 const EXPORT: &str = "export KUBECONFIG=";

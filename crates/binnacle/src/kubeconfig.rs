@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kubeclient::{Endpoint, KubeConfig, KubeConfigError};
-
-use crate::folder;
+use machines::folder;
 
 /// In the folder of `up`.
 pub(crate) const FILE: &str = "admin.kubeconfig";

@@ -21,38 +21,19 @@ mod embedded_store;
 mod host;
 
 // The command line.
-mod backups;
 mod cli;
-mod clusters;
 #[doc(hidden)]
 pub mod command;
+mod commands;
 mod detach;
 mod envtest;
-mod explain;
-mod history;
 mod kubeconfig;
-mod local_cluster;
 mod logging;
-mod manual;
-mod recover;
-mod restore;
-mod route;
-mod shell;
 mod signals;
-mod status_page;
-mod top;
-mod up;
-mod user_kubeconfig;
 
 // Used by both.
 mod config_file;
-mod copy;
-mod folder;
-mod machines;
 mod member;
-mod network;
-mod past;
-mod pki;
 mod ports;
 mod rehearse;
 mod running;

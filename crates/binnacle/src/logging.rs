@@ -87,8 +87,8 @@ fn install_to(format: Format, default_level: Level, outputs: Vec<LogOutput>) {
 fn field(line: &mut text::format::Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
     let value = format!("{value:?}");
     match field.name() {
-        "message" => line.write_str(&crate::shell::printable(&value)),
-        name => write!(line, "{name}={}", crate::shell::printable(&value)),
+        "message" => line.write_str(&terminal::printable(&value)),
+        name => write!(line, "{name}={}", terminal::printable(&value)),
     }
 }
 

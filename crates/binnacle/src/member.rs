@@ -8,6 +8,7 @@
 mod certificates;
 mod live;
 mod membership;
+pub(crate) mod past;
 mod settings;
 mod store_thread;
 mod usable;
@@ -18,6 +19,10 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use kubeclient::{Client, Transport};
+use machines::changes::Changes;
+use machines::roster::Roster;
+use machines::service::{OwnStore, Service, Setup};
+use pki::Pki;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -31,10 +36,6 @@ pub(crate) use self::store_thread::{Unfit, open_store};
 use self::workers::Workers;
 use crate::cli::MemberProcess;
 use crate::config_file::Parts;
-use crate::machines::changes::Changes;
-use crate::machines::roster::Roster;
-use crate::machines::service::{OwnStore, Service, Setup};
-use crate::pki::Pki;
 use crate::signals;
 
 /// A member prints a line with this prefix when it is ready.
@@ -73,7 +74,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         controllers: options.controllers,
         server_names: Vec::new(),
         is_durable: true,
-        backup: crate::past::remembered(&pki)?,
+        backup: crate::member::past::remembered(&pki)?,
         advertised: None,
         has_joined: false,
         encrypts_secrets: false,
@@ -173,7 +174,7 @@ impl Running {
             store: watch::Sender::new(own_store(&plan, certificates)),
             changes: Changes::default(),
         };
-        api.serve_history(Box::new(crate::past::OwnHistory(roster.past.history().clone())));
+        api.serve_history(Box::new(crate::member::past::OwnHistory(roster.past.history().clone())));
         let live = Live::new(plan.clone(), controllers, service.mount(&api), &api, &serving);
         let api_ended = supervise::Tasks::new("member").spawn_with_result("API server", {
             // If the API server ends, the drop guard stops the other parts.

@@ -3,24 +3,25 @@
 //! Invariants: all files are read before the folder changes. A folder is marked as a copy before it has data, stays
 //! one, and is not served unless the copy is complete. The API server of a copy opens no connection except by a route.
 
+pub(crate) mod route;
+
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::cidr::ServiceRanges;
+use copy::{self, Contents};
 use kubeclient::Client;
+use machines::folder::{self, Folder};
 use outbound::Proxy;
 use rehearsal::routes::{self, Route};
 use serde::{Deserialize, Serialize};
 use simulator::Pools;
+use terminal::{program, quoted_path};
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::Up;
 use crate::config_file::Parts;
-use crate::copy::{self, Contents};
-use crate::folder::{self, Folder};
-use crate::route;
-use crate::shell::{program, quoted_path};
 
 const FILE: &str = "copy.json";
 
@@ -56,7 +57,7 @@ impl Rehearsal {
             ..Rehearsal::default()
         };
         if folder::has_single_member(&options.dir) {
-            rehearsal.mark = folder::read_json(&options.dir, FILE)?;
+            rehearsal.mark = durable::read_json(&options.dir, FILE)?;
             if let Some(mark) = &rehearsal.mark {
                 ensure!(
                     mark.is_complete,
@@ -155,6 +156,6 @@ impl Rehearsal {
 
 impl Mark {
     fn write(&self, dir: &Path) -> Result<()> {
-        folder::write_atomically(&dir.join(FILE), &serde_json::to_vec(self)?, 0o644)
+        durable::write_atomically(&dir.join(FILE), &serde_json::to_vec(self)?, 0o644)
     }
 }

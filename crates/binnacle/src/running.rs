@@ -12,9 +12,9 @@ use anyhow::{Context as _, Result, bail};
 use kubeclient::KubeConfig;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use terminal::program;
 
 use crate::kubeconfig;
-use crate::shell::program;
 
 /// Of the names of temporary folders, and of names of clusters that nobody has chosen.
 pub(crate) const PREFIX: &str = "binnacle-";

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use undelete::StoreAccess;
 
 use super::Access;
 
@@ -91,29 +92,6 @@ pub(crate) struct Subject {
     pub(crate) access: Access,
     #[command(flatten)]
     pub(crate) store: StoreAccess,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "For keys")]
-pub(crate) struct StoreAccess {
-    /// Client URLs of the store's members
-    #[arg(long, env = "ETCDCTL_ENDPOINTS", value_delimiter = ',', default_value = "127.0.0.1:2379")]
-    pub(crate) endpoints: Vec<String>,
-    /// The CA of the members' certificates
-    #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE")]
-    pub(crate) cacert: Option<PathBuf>,
-    /// The client's certificate
-    #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE")]
-    pub(crate) cert: Option<PathBuf>,
-    /// The private key of that certificate
-    #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
-    /// NAME or NAME:PASSWORD of a user with the role root
-    #[arg(long, env = "ETCDCTL_USER", hide_env_values = true)]
-    pub(crate) user: Option<String>,
-    /// That user's password
-    #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
-    pub(crate) password: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::network::Host;
+use machines::network::Host;
 
 #[derive(Debug, Args)]
 pub(crate) struct Stopped {

@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use kubeclient::{Cluster, Credentials, KubeConfig};
+use machines::network::Advertised;
+use pki::{Identity, KeyPairFiles, Pki};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Plan;
-use crate::network::Advertised;
-use crate::pki::{Identity, KeyPairFiles, Pki};
 
 /// The common name of the certificate that the API server shows to aggregated ones.
 pub(super) const FRONT_PROXY: &str = "front-proxy-client";

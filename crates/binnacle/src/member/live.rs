@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use apiserver::ApiServer;
+use machines::service::Service;
+use pki::Pki;
+use pki::rotation::Key;
 use supervise::Tasks;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -17,9 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{Plan, certificates, own_store};
-use crate::machines::service::Service;
-use crate::pki::Pki;
-use crate::pki::rotation::Key;
 
 /// After this time, every part uses the keys and certificates that are in the files.
 pub(crate) const RELOAD_TIME: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ pub(super) fn controllers(plan: &Plan, pki: &Pki) -> Result<controllers::Config>
         identity: plan.name.clone(),
         alone: plan.is_alone(),
         root_ca_pem: Some(std::fs::read_to_string(pki.trusted()?).context("cannot read the CA certificate")?),
-        signer: Some(pki.signer()?.with_validity_max(plan.parts.controllers.signing_duration).into()),
+        signer: Some(signer(pki)?.with_validity_max(plan.parts.controllers.signing_duration).into()),
         controllers: plan.controllers.clone(),
         pod_ranges: plan.parts.controllers.pod_ranges.clone().without(plan.service_ranges.all()),
         tuning: plan.parts.controllers.tuning,
@@ -128,4 +128,11 @@ pub(super) async fn follow<T: Clone, F: Future<Output = ()>>(
         }
         part.await;
     }
+}
+
+fn signer(pki: &Pki) -> Result<controllers::Signer> {
+    let authority = pki.authority()?;
+    let signer =
+        controllers::Signer::new(&authority.certificate, &authority.key).map_err(anyhow::Error::msg)?;
+    Ok(signer.with_chain(&authority.chain))
 }

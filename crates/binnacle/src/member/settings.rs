@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use apimachinery::cidr::ServiceRanges;
+use machines::agreed::{Agreed, UP};
+use machines::network::Advertised;
+use pki::{KeyPairFiles, Pki};
+use terminal::reachable;
 
 use super::certificates::{Certificates, FRONT_PROXY, machine_name};
 use crate::config_file::Parts;
-use crate::machines::agreed::{Agreed, UP};
-use crate::network::Advertised;
-use crate::pki::{KeyPairFiles, Pki};
 use crate::rehearse::Rehearsal;
-use crate::shell::reachable;
 
 /// At most about 20 MB: the current log and a few older, compressed ones.
 const AUDIT_ROTATION: apiserver::AuditRotation =

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::FutureExt as _;
+use machines::roster::Roster;
 use replica::{DiscoverError, FatalReason};
 use store::{BootstrapError, StartError};
 use tokio::sync::oneshot;
@@ -11,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{Plan, membership};
-use crate::machines::roster::Roster;
 
 const DISCOVER_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_PER_LINE: u64 = 20;

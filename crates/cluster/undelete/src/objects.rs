@@ -1,0 +1,191 @@
+//! Reads the subresource `history` of objects. Not here: what comes back (plan.rs), and how (revive.rs).
+
+use anyhow::{Context as _, Result, bail};
+use apimachinery::views::View as _;
+use apimachinery::views::metav1::APIResourceList;
+use apimachinery::{meta, time};
+use backup::Moment;
+use http::Method;
+use kubeclient::{ApiResource, Client};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Action, Step, kinds};
+
+/// Changes of each deleted object that are asked for. Those before the last one are the steps of its deletion.
+const DELETION_STEPS_MAX: u32 = 10;
+
+pub struct Cluster {
+    pub(super) client: Client,
+    /// Each in its preferred version.
+    pub(super) resources: Vec<ApiResource>,
+    pub(super) namespace: String,
+}
+
+#[derive(Default, Deserialize)]
+pub(super) struct Answer {
+    pub(super) items: Vec<Item>,
+    pub(super) limits: Vec<String>,
+    #[serde(rename = "continue")]
+    rest: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Item {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    /// Newest first.
+    pub(super) changes: Vec<Change>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Change {
+    #[serde(rename = "type")]
+    pub(super) action: Action,
+    pub(super) revision: i64,
+    time: Option<String>,
+    manager: Option<String>,
+    pub(super) object: Option<Value>,
+    pub(super) error: Option<String>,
+}
+
+impl Change {
+    pub(super) fn moment(&self) -> Moment {
+        let time_us = self.time.as_deref().and_then(time::parse_us);
+        Moment { revision: self.revision, time_ms: time_us.unwrap_or(0) / 1000 }
+    }
+}
+
+impl Cluster {
+    pub async fn open(client: Client, namespace: String) -> Result<Cluster> {
+        let mut resources = client.served().await?.resources;
+        resources.retain(|resource| resource.preferred && resource.has("get") && resource.has("create"));
+        Ok(Cluster { client, resources, namespace })
+    }
+
+    /// Takes what kubectl does: a plural, singular or short name or a kind, each with or without `.GROUP`.
+    pub(super) async fn find(&self, word: &str) -> Result<&ApiResource> {
+        let word = word.to_lowercase();
+        let (name, group) =
+            word.split_once('.').map_or((word.as_str(), None), |(name, group)| (name, Some(group)));
+        let is_in_group = |resource: &&ApiResource| {
+            group.is_none_or(|group| {
+                group == resource.group || group == format!("{}.{}", resource.version, resource.group)
+            })
+        };
+        let candidates = || self.resources.iter().filter(is_in_group);
+        if let Some(found) =
+            candidates().find(|known| known.plural == name || known.kind.to_lowercase() == name)
+        {
+            return Ok(found);
+        }
+        let candidates: Vec<&ApiResource> = candidates().collect();
+        for together in candidates.chunk_by(|one, next| one.api_version() == next.api_version()) {
+            let document = self.client.request(Method::GET, &root(together[0]), None).await?;
+            let mut rows = APIResourceList::of(&document).resources().iter();
+            let row = rows.find(|row| {
+                row.singular_name() == name || row.short_names().iter().any(|short| short == name)
+            });
+            if let Some(found) =
+                together.iter().find(|known| row.is_some_and(|row| row.name() == known.plural))
+            {
+                return Ok(found);
+            }
+        }
+        bail!("the server has no kind {word}; if its definition was deleted, undelete that first")
+    }
+
+    /// Empty for a kind without namespaces.
+    pub(super) fn namespace_of(&self, resource: &ApiResource) -> &str {
+        if resource.namespaced { &self.namespace } else { "" }
+    }
+
+    /// Newest first, and what the server could not see.
+    pub(super) async fn steps(&self, kind: &str, name: &str, limit: u32) -> Result<(Vec<Step>, Vec<String>)> {
+        let Answer { items, limits, .. } = self.history(self.find(kind).await?, name, limit).await?;
+        let text = |mut object: Value| {
+            meta::of_mut(&mut object).set_managed_fields(Vec::new()).set_resource_version("");
+            yaml::encode(&object)
+        };
+        let step = |change: Change| Step {
+            moment: change.moment(),
+            action: change.action,
+            manager: change.manager,
+            text: change.object.map(text),
+            error: change.error,
+        };
+        Ok((items.into_iter().flat_map(|item| item.changes).map(step).collect(), limits))
+    }
+
+    pub(super) async fn history(&self, resource: &ApiResource, name: &str, limit: u32) -> Result<Answer> {
+        if !apimachinery::names::path_segment(name).is_empty() || name.is_empty() {
+            bail!("{name:?} is no name of an object");
+        }
+        let answer = self.ask(resource, self.namespace_of(resource), name, &format!("limit={limit}")).await;
+        answer.map_err(|error| match error.downcast_ref::<kubeclient::Error>() {
+            Some(refusal) if refusal.is_not_found() => {
+                anyhow::anyhow!(
+                    "the API server keeps no history of {}; that of `binnacle up` does",
+                    resource.plural
+                )
+            }
+            _ => error,
+        })
+    }
+
+    /// An empty `namespace` means all of them.
+    pub(super) async fn deleted(
+        &self,
+        resource: &ApiResource,
+        namespace: &str,
+        prefix: &str,
+        since: Moment,
+    ) -> Result<Answer> {
+        let (revision, prefix) = (since.revision, escaped(prefix));
+        let time = since.time().map(|time| format!("&deletedSinceTime={time}")).unwrap_or_default();
+        let query =
+            format!("limit={DELETION_STEPS_MAX}&prefix={prefix}&deletedSinceRevision={revision}{time}");
+        let (mut all, mut next) = (Answer::default(), Some(String::new()));
+        while let Some(from) = next {
+            let query = format!("{query}&continue={}", escaped(&from));
+            let Answer { mut items, limits, rest } = self.ask(resource, namespace, "-", &query).await?;
+            // The versions before the last whole one would only take memory.
+            for Item { changes, .. } in &mut items {
+                let is_whole = |object: &Value| meta::of(object).deletion_timestamp().is_none();
+                let last = changes.iter().position(|change| change.object.as_ref().is_some_and(is_whole));
+                changes.truncate(last.map_or(usize::MAX, |last| last + 1));
+            }
+            all.items.extend(items);
+            all.limits.extend(limits);
+            next = rest;
+        }
+        Ok(all)
+    }
+
+    async fn ask(&self, resource: &ApiResource, namespace: &str, name: &str, query: &str) -> Result<Answer> {
+        // `namespaces/NAME/history` would be the resource `history` in that namespace.
+        let namespace = if kinds::is_namespace(resource) { name } else { namespace };
+        let path = format!("{}/{}/history?{query}", collection(resource, namespace), escaped(name));
+        serde_json::from_value(self.client.request(Method::GET, &path, None).await?)
+            .context("cannot read the history")
+    }
+}
+
+fn root(resource: &ApiResource) -> String {
+    format!("/{}/{}", if resource.group.is_empty() { "api" } else { "apis" }, resource.api_version())
+}
+
+pub(super) fn collection(resource: &ApiResource, namespace: &str) -> String {
+    match namespace {
+        "" => format!("{}/{}", root(resource), resource.plural),
+        _ => format!("{}/namespaces/{}/{}", root(resource), escaped(namespace), resource.plural),
+    }
+}
+
+fn escaped(text: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(escape).collect()
+}
