@@ -74,7 +74,7 @@ impl Catalog {
 
     pub(crate) fn about(self) -> &'static str {
         match self.program {
-            Program::Etcdctl => "A command line client for Binnacle and etcd.",
+            Program::Etcdctl => "Reads, writes and manages a running Binnacle or etcd cluster.",
             Program::Etcdutl => "Works on snapshots and data directories without a running member.",
         }
     }
@@ -97,16 +97,16 @@ impl Catalog {
 
 /// Help texts for the first word of two-word commands.
 pub(crate) const GROUPS: &[(&str, &str)] = &[
-    ("alarm", "Alarm related commands"),
-    ("auth", "Enable or disable authentication"),
-    ("check", "Commands for checking properties of the cluster"),
-    ("downgrade", "Downgrade related commands"),
-    ("endpoint", "Endpoint related commands"),
-    ("lease", "Lease related commands"),
-    ("member", "Membership related commands"),
-    ("role", "Role related commands"),
-    ("snapshot", "Manages snapshots of a member"),
-    ("user", "User related commands"),
+    ("alarm", "Show and clear alarms"),
+    ("auth", "Control whether clients must log in"),
+    ("check", "Run load tests"),
+    ("downgrade", "Take the cluster back to an older version"),
+    ("endpoint", "Inspect single members"),
+    ("lease", "Start, renew and end leases"),
+    ("member", "Show and change who is in the cluster"),
+    ("role", "Manage roles and their permissions"),
+    ("snapshot", "Work with snapshot files"),
+    ("user", "Manage users and their roles"),
 ];
 
 /// The result of finding a command.

@@ -133,7 +133,7 @@ pub(crate) fn catalog(program: Program) -> Catalog {
 const HELP: &[Command] = &[Command {
     name: "help",
     usage: "[command]",
-    about: "Help about any command",
+    about: "Show a command's flags and examples",
     detail: "",
     example: "help role grant-permission",
     flags: &[],
@@ -143,7 +143,7 @@ const HELP: &[Command] = &[Command {
 const VERSION: &[Command] = &[Command {
     name: "version",
     usage: "",
-    about: "Prints the version of this program and of the API that it speaks",
+    about: "Show the version of this program and of its API",
     detail: "",
     example: "version",
     flags: &[],

@@ -12,7 +12,7 @@ use crate::{
 pub(crate) const COMMANDS: &[Command] = &[Command {
     name: "completion",
     usage: "<bash | zsh | fish | powershell>",
-    about: "Prints a script that completes commands and flags in a shell",
+    about: "Print a script that completes commands and flags in a shell",
     detail: "bash:        source <(etcdctl completion bash)\n\
              zsh:         etcdctl completion zsh >\"${fpath[1]}/_etcdctl\"\n\
              fish:        etcdctl completion fish >~/.config/fish/completions/etcdctl.fish\n\

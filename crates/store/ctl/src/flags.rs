@@ -85,20 +85,20 @@ const fn duration(name: &'static str, default: &'static str, about: &'static str
 
 pub(crate) const HELP: Flag = switch("help", "print this help").short('h');
 pub(crate) const WRITE_OUT: Flag =
-    text("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)")
+    text("write-out", "simple", "print answers as simple, table, json, fields or protobuf")
         .short('w')
         .values(&["fields", "json", "protobuf", "simple", "table"]);
 
 /// Accepted by every command of etcdctl. Each can also be set by a variable `ETCDCTL_*`.
 pub(crate) const GLOBAL: &[Flag] = &[
-    text("auth-jwt-token", "", "token for authentication, instead of a user and a password"),
-    text("cacert", "", "verify certificates of TLS-enabled secure servers using this CA bundle"),
-    text("cert", "", "identify secure client using this TLS certificate file"),
-    duration("command-timeout", "5s", "timeout for short running command (excluding dial timeout)"),
+    text("auth-jwt-token", "", "log in with this token instead of --user"),
+    text("cacert", "", "PEM file with the CAs to trust"),
+    text("cert", "", "PEM file with the certificate to present"),
+    duration("command-timeout", "5s", "how long to wait for an answer, once connected"),
     switch("debug", "print every option and where it comes from to standard error"),
-    duration("dial-timeout", "2s", "dial timeout for client connections"),
-    text("discovery-srv", "", "domain name to query for SRV records describing cluster endpoints").short('d'),
-    text("discovery-srv-name", "", "service name to query when using DNS discovery"),
+    duration("dial-timeout", "2s", "how long to wait for a connection"),
+    text("discovery-srv", "", "find the members in this domain's DNS SRV records").short('d'),
+    text("discovery-srv-name", "", "suffix of the SRV service for --discovery-srv"),
     Flag::new(
         "endpoints",
         Kind::List,
@@ -106,21 +106,21 @@ pub(crate) const GLOBAL: &[Flag] = &[
         "comma-separated addresses of members, with or without http://",
     ),
     HELP,
-    switch("hex", "print byte strings as hex encoded strings"),
-    switch("insecure-discovery", "accept insecure SRV records describing cluster endpoints").on(),
-    switch("insecure-skip-tls-verify", "skip server certificate verification (for testing only)"),
-    switch("insecure-transport", "disable transport security for client connections").on(),
+    switch("hex", "show keys and values in hexadecimal"),
+    switch("insecure-discovery", "also use discovered members that have no TLS").on(),
+    switch("insecure-skip-tls-verify", "trust any server certificate (unsafe; for tests)"),
+    switch("insecure-transport", "allow connections without TLS").on(),
     duration(
         "keepalive-time",
         "2s",
-        "keepalive time for client connections (at least 10s is used, as in etcdctl)",
+        "ping a silent connection after this long (at least 10s, as in etcdctl)",
     ),
-    duration("keepalive-timeout", "6s", "keepalive timeout for client connections"),
-    text("key", "", "identify secure client using this TLS key file"),
+    duration("keepalive-timeout", "6s", "how long to wait for the answer to a ping"),
+    text("key", "", "PEM file with the private key of --cert"),
     number("max-recv-bytes", "0", "largest answer in bytes (0: as large as the protocol allows)"),
     number("max-request-bytes", "0", "largest request in bytes (0: as large as the protocol allows)"),
-    text("password", "", "password for authentication (then --user must not include one)"),
-    text("user", "", "username[:password] for authentication (prompt if password is not supplied)"),
+    text("password", "", "password of --user, which is then only a name"),
+    text("user", "", "log in as NAME or NAME:PASSWORD; asks for a missing password"),
     WRITE_OUT,
 ];
 

@@ -101,6 +101,6 @@ mod tests {
             assert!(found.flags.iter().all(|flag| own.contains(&format!("--{}", flag.name))), "{own}");
         }
         assert!(all.contains("  -w, --write-out=\"simple\"  "));
-        assert!(group(catalog(Program::Etcdctl), "user").contains("\tgrant-role   Grants"));
+        assert!(group(catalog(Program::Etcdctl), "user").contains("\tgrant-role   Give"));
     }
 }

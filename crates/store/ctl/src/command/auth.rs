@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "auth enable",
         usage: "",
-        about: "Enables authentication",
+        about: "Require clients to log in",
         detail: "Needs the user root. The role root is created and granted to it if necessary.",
         example: "auth enable",
         flags: &[],
@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "auth disable",
         usage: "",
-        about: "Disables authentication",
+        about: "Let clients in without a login",
         detail: "",
         example: "auth disable --user root:secret",
         flags: &[],
@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "auth status",
         usage: "",
-        about: "Returns authentication status",
+        about: "Show whether authentication is on",
         detail: "",
         example: "auth status",
         flags: &[],

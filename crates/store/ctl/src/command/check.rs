@@ -26,21 +26,16 @@ use crate::{
     signals::Signals,
 };
 
-const LOAD: Flag = text(
-    "load",
-    "s",
-    "The check's workload model. Accepted workloads: s(small), m(medium), l(large), xl(xLarge)",
-)
-.values(&["s", "m", "l", "xl"]);
+const LOAD: Flag = text("load", "s", "size of the load: s, m, l or xl").values(&["s", "m", "l", "xl"]);
 const AUTO_COMPACT: Flag =
-    switch("auto-compact", "Compact storage with last revision after test is finished.");
-const AUTO_DEFRAG: Flag = switch("auto-defrag", "Defragment storage after test is finished.");
+    switch("auto-compact", "afterwards, discard all history before the newest revision");
+const AUTO_DEFRAG: Flag = switch("auto-defrag", "afterwards, run defrag");
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "check perf",
         usage: "[options]",
-        about: "Check the performance of the cluster",
+        about: "Measure write throughput and latency",
         detail: "Writes for 60 seconds: 150 keys a second from 50 clients (s), 1000 from 200 (m), 8000 from 500 (l) or\n\
                  15000 from 1000 (xl). Fails if less than 90 % of that is reached, if a write takes longer than 500 ms,\n\
                  or if the standard deviation is above 100 ms.",
@@ -49,23 +44,22 @@ pub(crate) const COMMANDS: &[Command] = &[
             AUTO_COMPACT,
             AUTO_DEFRAG,
             LOAD,
-            text("prefix", "/etcdctl-check-perf/", "The prefix for writing the performance check's keys."),
+            text("prefix", "/etcdctl-check-perf/", "test keys go under this prefix"),
         ],
         run: Run::Online(|session, line| Box::pin(performance(session, line))),
     },
     Command {
         name: "check datascale",
         usage: "[options]",
-        about: "Check the memory usage of holding data for different workloads on a given server endpoint.",
-        detail: "If no endpoint is provided, localhost will be used. If multiple endpoints are provided, first endpoint\n\
-                 will be used. Writes 10 thousand (s), 100 thousand (m), one million (l) or three million (xl) keys of\n\
-                 1 KiB with their values.",
+        about: "Measure how much memory a member needs for many keys",
+        detail: "Measures only the first of --endpoints. Writes 10 thousand (s), 100 thousand (m), one million (l)\n\
+                 or three million (xl) keys of 1 KiB with their values.",
         example: "check datascale --load=s --auto-defrag",
         flags: &[
             AUTO_COMPACT,
             AUTO_DEFRAG,
             LOAD,
-            text("prefix", "/etcdctl-check-datascale/", "The prefix for writing the datascale check's keys."),
+            text("prefix", "/etcdctl-check-datascale/", "test keys go under this prefix"),
         ],
         run: Run::Online(|session, line| Box::pin(data_scale(session, line))),
     },

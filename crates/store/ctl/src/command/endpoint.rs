@@ -19,13 +19,13 @@ use crate::{
     table, text,
 };
 
-const CLUSTER: Flag = switch("cluster", "use all endpoints from the cluster member list");
+const CLUSTER: Flag = switch("cluster", "ask every member, not only --endpoints");
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "endpoint health",
         usage: "",
-        about: "Checks the healthiness of endpoints specified in `--endpoints` flag",
+        about: "Test whether each endpoint is healthy",
         detail: "An endpoint is healthy if it answers a linearizable read in time and no alarm is raised.",
         example: "endpoint health --cluster",
         flags: &[CLUSTER],
@@ -34,10 +34,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "endpoint status",
         usage: "",
-        about: "Prints out the status of endpoints specified in `--endpoints` flag",
-        detail: "When --write-out is set to simple, this command prints out comma-separated status lists for each endpoint.\n\
-                 The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft index,\n\
-                 raft applied index, errors.",
+        about: "Show each endpoint's version, size and Raft state",
+        detail: "The simple format has one line per endpoint, without headings; -w table names the columns.",
         example: "endpoint status --cluster -w table",
         flags: &[CLUSTER],
         run: Run::Online(|session, line| Box::pin(status(session, line))),
@@ -45,10 +43,10 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "endpoint hashkv",
         usage: "",
-        about: "Prints the KV history hash for each endpoint in --endpoints",
+        about: "Hash each endpoint's keys and their history",
         detail: "",
         example: "endpoint hashkv --cluster --rev=1000",
-        flags: &[CLUSTER, number("rev", "0", "maximum revision to hash (default: latest revision)")],
+        flags: &[CLUSTER, number("rev", "0", "hash up to this revision (0: the newest)")],
         run: Run::Online(|session, line| Box::pin(hashkv(session, line))),
     },
 ];

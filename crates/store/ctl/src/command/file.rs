@@ -35,34 +35,34 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "defrag",
         usage: "--data-dir <dir>",
-        about: "Defragments the storage of a data directory that is not in use",
+        about: "Shrink a stopped member's database file",
         detail: "Moves what is stored to the front of the file and gives the rest back to the file system.",
         example: "defrag --data-dir /var/lib/binnacle",
-        flags: &[text("data-dir", "", "Required. Defragments a data directory not in use by a member.")],
+        flags: &[text("data-dir", "", "the stopped member's data directory (required)")],
         run: Run::Offline(|context, line| Box::pin(defragment(context, line))),
     },
     Command {
         name: "hashkv",
         usage: "<filename>",
-        about: "Prints the KV history hash of a given file",
+        about: "Hash the keys in a file, with their history",
         detail: "The file is a snapshot, or the database of an etcd. The hash is what `endpoint hashkv` prints of a member\n\
                  at that revision.",
         example: "hashkv /backup/etcd-snapshot.db",
-        flags: &[number("rev", "0", "maximum revision to hash (default: latest revision)")],
+        flags: &[number("rev", "0", "hash up to this revision (0: the newest)")],
         run: Run::Offline(|_context, line| Box::pin(async move { hashkv(line) })),
     },
     Command {
         name: "backup",
         usage: "",
-        about: "[not supported] Copies a data directory of etcd with its v2 store",
+        about: "[not supported] Copy a data directory of etcd with its v2 store",
         detail: "",
         example: "snapshot restore --help",
         flags: &[
-            text("backup-dir", "", "Path to the backup dir"),
-            text("backup-wal-dir", "", "Path to the backup wal dir"),
-            text("data-dir", "", "Path to the etcd data dir"),
-            text("wal-dir", "", "Path to the etcd wal dir"),
-            switch("with-v3", "Backup v3 backend data").on(),
+            text("backup-dir", "", "where the copy goes"),
+            text("backup-wal-dir", "", "where the copy's WAL goes"),
+            text("data-dir", "", "etcd's data directory"),
+            text("wal-dir", "", "etcd's WAL directory"),
+            switch("with-v3", "copy the v3 database too").on(),
         ],
         run: Run::Offline(|_context, _line| {
             Box::pin(async {
@@ -75,13 +75,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "migrate",
         usage: "",
-        about: "[not supported] Rewrites a data directory of etcd for another version",
+        about: "[not supported] Rewrite a data directory of etcd for another version",
         detail: "",
         example: "snapshot restore --help",
         flags: &[
-            text("data-dir", "", "Path to the etcd data dir"),
-            switch("force", "Ignore migration failure and forcefully override storage version"),
-            text("target-version", "", "Target etcd version to migrate contents of data dir"),
+            text("data-dir", "", "etcd's data directory"),
+            switch("force", "set the version even if the rewrite fails"),
+            text("target-version", "", "version to rewrite for"),
         ],
         run: Run::Offline(|_context, _line| {
             Box::pin(async {

@@ -31,8 +31,8 @@ use crate::{
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "put",
-        usage: "[options] <key> <value> (<value> can also be given from stdin)",
-        about: "Puts the given key into the store",
+        usage: "[options] <key> [value]",
+        about: "Set a key's value",
         detail: "A <value> that begins with '-' would be read as a flag; put '--' before it:\n\n\
                  put <key> -- <value>\n\n\
                  Without a <value> and without --ignore-value, the value is read from standard input, whatever its\n\
@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "get",
         usage: "[options] <key> [range_end]",
-        about: "Gets the key or a range of keys",
+        about: "Read one key, a prefix or a range",
         detail: "",
         example: "get foo\nget --prefix /registry/ --keys-only --limit=10\nget foo --rev=4 -w json",
         flags: GET_FLAGS,
@@ -53,7 +53,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "del",
         usage: "[options] <key> [range_end]",
-        about: "Removes the specified key or range of keys [key, range_end)",
+        about: "Delete one key, a prefix or a range (without range_end itself)",
         detail: "",
         example: "del foo --prev-kv\ndel --range foo fop\ndel --prefix /old/",
         flags: DELETE_FLAGS,
@@ -62,45 +62,49 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "compaction",
         usage: "[options] <revision>",
-        about: "Compacts the event history",
+        about: "Discard the history before a revision",
         detail: "",
         example: "compaction 1234 --physical",
-        flags: &[switch("physical", "wait until all old revisions are physically removed")],
+        flags: &[switch("physical", "return only when the history is gone from disk")],
         run: Run::Online(|session, line| Box::pin(compact(session, line))),
     },
 ];
 
 pub(crate) const PUT_FLAGS: &[Flag] = &[
-    switch("ignore-lease", "updates the key using its current lease"),
-    switch("ignore-value", "updates the key using its current value"),
-    text_flag("lease", "0", "lease ID (in hexadecimal) to attach to the key"),
-    switch("prev-kv", "return the previous key-value pair before modification"),
+    switch("ignore-lease", "leave the key's lease as it is"),
+    switch("ignore-value", "leave the key's value as it is"),
+    text_flag("lease", "0", "the key expires with this lease (hex ID)"),
+    switch("prev-kv", "also print what was overwritten"),
 ];
 
 pub(crate) const GET_FLAGS: &[Flag] = &[
-    text_flag("consistency", "l", "Linearizable(l) or Serializable(s)").values(&["l", "s"]),
-    switch("count-only", "Get only the count"),
-    switch("from-key", "Get keys that are greater than or equal to the given key using byte compare"),
-    switch("keys-only", "Get only the keys"),
-    number("limit", "0", "Maximum number of results"),
-    number("max-create-rev", "0", "Maximum create revision"),
-    number("max-mod-rev", "0", "Maximum modification revision"),
-    number("min-create-rev", "0", "Minimum create revision"),
-    number("min-mod-rev", "0", "Minimum modification revision"),
-    text_flag("order", "", "Order of results; ASCEND or DESCEND (ASCEND by default)")
-        .values(&["ASCEND", "DESCEND"]),
-    switch("prefix", "Get keys with matching prefix"),
-    switch("print-value-only", "Only write values when using the \"simple\" output format"),
-    number("rev", "0", "Specify the kv revision"),
-    text_flag("sort-by", "", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION")
+    text_flag(
+        "consistency",
+        "l",
+        "l: confirmed by a quorum (linearizable); s: local, may be stale (serializable)",
+    )
+    .values(&["l", "s"]),
+    switch("count-only", "print how many keys match, and no keys"),
+    switch("from-key", "read from <key> to the last key, in byte order"),
+    switch("keys-only", "leave out the values"),
+    number("limit", "0", "stop after this many keys (0: no limit)"),
+    number("max-create-rev", "0", "skip keys created after this revision"),
+    number("max-mod-rev", "0", "skip keys last changed after this revision"),
+    number("min-create-rev", "0", "skip keys created before this revision"),
+    number("min-mod-rev", "0", "skip keys last changed before this revision"),
+    text_flag("order", "", "sort direction: ASCEND (default), DESCEND").values(&["ASCEND", "DESCEND"]),
+    switch("prefix", "read every key that begins with <key>"),
+    switch("print-value-only", "leave out the keys (needs -w simple)"),
+    number("rev", "0", "read as of this revision (0: the newest)"),
+    text_flag("sort-by", "", "field to sort by: KEY, VALUE, VERSION, CREATE, MODIFY")
         .values(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]),
-    switch("stream", "Use the RangeStream RPC"),
+    switch("stream", "receive the answer in chunks (RangeStream)"),
 ];
 
 pub(crate) const DELETE_FLAGS: &[Flag] = &[
-    switch("from-key", "delete keys that are greater than or equal to the given key using byte compare"),
-    switch("prefix", "delete keys with matching prefix"),
-    switch("prev-kv", "return deleted key-value pairs"),
+    switch("from-key", "delete from <key> to the last key, in byte order"),
+    switch("prefix", "delete every key that begins with <key>"),
+    switch("prev-kv", "also print what was deleted"),
     switch("range", "delete a range of keys without the pause that a terminal gets before"),
 ];
 

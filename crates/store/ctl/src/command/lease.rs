@@ -22,7 +22,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "lease grant",
         usage: "<ttl>",
-        about: "Creates leases",
+        about: "Start a lease and print its ID",
         detail: "The time to live is in seconds.",
         example: "lease grant 60",
         flags: &[],
@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "lease revoke",
         usage: "<leaseID>",
-        about: "Revokes leases",
+        about: "End a lease and delete its keys",
         detail: "",
         example: "lease revoke 694d81417acd4755",
         flags: &[],
@@ -40,16 +40,16 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "lease timetolive",
         usage: "<leaseID> [options]",
-        about: "Get lease information",
+        about: "Show how long a lease has left",
         detail: "",
         example: "lease timetolive 694d81417acd4755 --keys",
-        flags: &[switch("keys", "Get keys attached to this lease")],
+        flags: &[switch("keys", "also list its keys")],
         run: Run::Online(|session, line| Box::pin(time_to_live(session, line))),
     },
     Command {
         name: "lease list",
         usage: "",
-        about: "List all active leases",
+        about: "Show the ID of every lease",
         detail: "",
         example: "lease list",
         flags: &[],
@@ -58,10 +58,10 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "lease keep-alive",
         usage: "[options] <leaseID>",
-        about: "Keeps leases alive (renew)",
+        about: "Renew a lease so that it does not expire",
         detail: "Renews until the lease ends or the program is stopped; after a connection error, it reconnects.",
         example: "lease keep-alive 694d81417acd4755 --once",
-        flags: &[switch("once", "Resets the keep-alive time to its original value and exits immediately")],
+        flags: &[switch("once", "renew one time, then exit")],
         run: Run::Online(|session, line| Box::pin(keep_alive(session, line))),
     },
 ];

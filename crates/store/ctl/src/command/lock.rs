@@ -31,22 +31,22 @@ use crate::{
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "lock",
-        usage: "<lockname> [exec-command arg1 arg2 ...]",
-        about: "Acquires a named lock",
+        usage: "<lockname> [command [argument...]]",
+        about: "Wait for a lock and hold it",
         detail: "Without a command, prints the lock's key once it is held and holds it until the program is stopped.\n\
                  With one, runs it while the lock is held, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment,\n\
                  and ends with its exit code.",
         example: "lock backup -- /usr/local/bin/backup --all\nlock mylock --ttl=30",
-        flags: &[number("ttl", "10", "timeout for session, in seconds")],
+        flags: &[number("ttl", "10", "seconds that the lock outlives a crashed holder")],
         run: Run::Online(|session, line| Box::pin(lock(session, line))),
     },
     Command {
         name: "elect",
         usage: "<election-name> [proposal]",
-        about: "Observes and participates in leader election",
+        about: "Run for leader of an election, or follow it",
         detail: "",
         example: "elect leader host-a\nelect leader --listen",
-        flags: &[switch("listen", "observation mode").short('l')],
+        flags: &[switch("listen", "only print who leads").short('l')],
         run: Run::Online(|session, line| Box::pin(elect(session, line))),
     },
 ];

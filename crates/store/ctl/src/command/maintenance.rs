@@ -21,7 +21,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "alarm list",
         usage: "",
-        about: "Lists all alarms",
+        about: "Show the raised alarms",
         detail: "",
         example: "alarm list",
         flags: &[],
@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "alarm disarm",
         usage: "",
-        about: "Disarms all alarms",
+        about: "Clear the raised alarms",
         detail: "",
         example: "alarm disarm",
         flags: &[],
@@ -39,17 +39,17 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "defrag",
         usage: "",
-        about: "Defragments the storage of the members with given endpoints",
+        about: "Shrink each endpoint's database file",
         detail: "One member at a time. A member of etcd rewrites its file and answers no other request meanwhile. One of ours\n\
                  goes on serving, and does this by itself after a compaction that frees most of its file.",
         example: "defrag --cluster --command-timeout=60s",
-        flags: &[switch("cluster", "use all endpoints from the cluster member list")],
+        flags: &[switch("cluster", "do so on every member, not only --endpoints")],
         run: Run::Online(|session, line| Box::pin(defragment(session, line))),
     },
     Command {
         name: "move-leader",
         usage: "<transferee-member-id>",
-        about: "Transfers leadership to another cluster member.",
+        about: "Make another member the leader",
         detail: "The leader must be among the endpoints.",
         example: "move-leader 8e9e05c52164694d",
         flags: &[],
@@ -58,7 +58,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "downgrade validate",
         usage: "<TARGET_VERSION>",
-        about: "Validate downgrade capability before starting downgrade",
+        about: "Test whether the cluster can go back to a version",
         detail: "",
         example: "downgrade validate 3.5",
         flags: &[],
@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "downgrade enable",
         usage: "<TARGET_VERSION>",
-        about: "Start a downgrade action to cluster",
+        about: "Begin going back to an older version",
         detail: "",
         example: "downgrade enable 3.5",
         flags: &[],
@@ -80,7 +80,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "downgrade cancel",
         usage: "",
-        about: "Cancel the ongoing downgrade action to cluster",
+        about: "Abandon a downgrade",
         detail: "",
         example: "downgrade cancel",
         flags: &[],

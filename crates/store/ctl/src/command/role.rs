@@ -23,7 +23,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "role add",
         usage: "<role name>",
-        about: "Adds a new role",
+        about: "Create a role without permissions",
         detail: "",
         example: "role add readers",
         flags: &[],
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "role delete",
         usage: "<role name>",
-        about: "Deletes a role",
+        about: "Remove a role, also from its users",
         detail: "",
         example: "role delete readers",
         flags: &[],
@@ -41,7 +41,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "role get",
         usage: "<role name>",
-        about: "Gets detailed information of a role",
+        about: "Show a role's permissions",
         detail: "",
         example: "role get readers",
         flags: &[],
@@ -50,7 +50,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "role list",
         usage: "",
-        about: "Lists all roles",
+        about: "Show the name of every role",
         detail: "",
         example: "role list",
         flags: &[],
@@ -59,30 +59,24 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "role grant-permission",
         usage: "[options] <role name> <permission type> <key> [endkey]",
-        about: "Grants a key to a role",
+        about: "Let a role read or write keys",
         detail: "The permission type is read, write or readwrite.",
         example: "role grant-permission readers read --prefix /registry/",
         flags: &[
-            switch(
-                "from-key",
-                "grant a permission of keys that are greater than or equal to the given key using byte compare",
-            ),
-            switch("prefix", "grant a prefix permission"),
+            switch("from-key", "applies from <key> to the last key, in byte order"),
+            switch("prefix", "applies to every key that begins with <key>"),
         ],
         run: Run::Online(|session, line| Box::pin(grant(session, line))),
     },
     Command {
         name: "role revoke-permission",
         usage: "<role name> <key> [endkey]",
-        about: "Revokes a key from a role",
+        about: "Withdraw one of a role's permissions",
         detail: "",
         example: "role revoke-permission readers --prefix /registry/",
         flags: &[
-            switch(
-                "from-key",
-                "revoke a permission of keys that are greater than or equal to the given key using byte compare",
-            ),
-            switch("prefix", "revoke a prefix permission"),
+            switch("from-key", "applies from <key> to the last key, in byte order"),
+            switch("prefix", "applies to every key that begins with <key>"),
         ],
         run: Run::Online(|session, line| Box::pin(revoke(session, line))),
     },

@@ -29,7 +29,7 @@ use crate::{
 pub(crate) const COMMANDS: &[Command] = &[Command {
     name: "snapshot save",
     usage: "<filename>",
-    about: "Stores a snapshot of one member's state in a given file",
+    about: "Download a snapshot from one member",
     detail: "The file has the format of etcd. There is no timeout unless --command-timeout is given.",
     example: "snapshot save /backup/etcd-snapshot.db --endpoints=10.0.0.1:2379",
     flags: &[],

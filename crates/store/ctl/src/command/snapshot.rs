@@ -21,17 +21,16 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "snapshot status",
         usage: "<filename>",
-        about: "Gets backend snapshot status of a given file",
-        detail: "When --write-out is set to simple, this command prints out comma-separated status lists for each endpoint.\n\
-                 The items in the lists are hash, revision, total keys, total size, storage version.",
+        about: "Show a snapshot's hash, revision and size",
+        detail: "The simple format is one line without headings; -w table names the columns.",
         example: "snapshot status /backup/etcd-snapshot.db -w table",
         flags: &[],
         run: Run::Offline(|_context, line| Box::pin(async move { status(line) })),
     },
     Command {
         name: "snapshot restore",
-        usage: "<filename> --data-dir {output dir} [options]",
-        about: "Restores a snapshot to a data directory",
+        usage: "<filename> --data-dir <dir> [options]",
+        about: "Build a new data directory from a snapshot",
         detail: "Each member of the new cluster restores the same file with the same --initial-cluster and its own --name.\n\
                  The directory must be missing or empty; if the work fails or is stopped, nothing is left in it.\n\
                  With --bump-revision and --mark-compacted, revisions that clients have seen are not used again and\n\
@@ -44,32 +43,29 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 const RESTORE_FLAGS: &[Flag] = &[
-    number("bump-revision", "0", "How much to increase the latest revision after restore"),
-    text_flag("data-dir", "", "Path to the output data directory (default: <name>.etcd)"),
+    number("bump-revision", "0", "add this to the snapshot's revision"),
+    text_flag("data-dir", "", "directory to create (default: <name>.etcd)"),
     text_flag(
         "initial-advertise-peer-urls",
         "http://localhost:2380",
-        "List of this member's peer URLs to advertise to the rest of the cluster",
+        "where peers reach the restored member: URL[,URL...]",
     ),
     text_flag(
         "initial-cluster",
         "default=http://localhost:2380",
-        "Initial cluster configuration for restore bootstrap",
+        "all members of the new cluster: NAME=URL[,NAME=URL...]",
     ),
     text_flag(
         "initial-cluster-token",
         "etcd-cluster",
-        "Initial cluster token for the etcd cluster during restore bootstrap",
+        "tells the new cluster from others; the same on all its members",
     ),
     switch(
         "mark-compacted",
-        "Mark the latest revision after restore as compacted (required if --bump-revision > 0, disallowed otherwise)",
+        "treat all earlier revisions as compacted (always together with --bump-revision)",
     ),
-    text_flag("name", "default", "Human-readable name for this member"),
-    switch(
-        "skip-hash-check",
-        "Ignore snapshot integrity hash value (required if copied from data directory)",
-    ),
+    text_flag("name", "default", "which member of --initial-cluster to restore"),
+    switch("skip-hash-check", "accept a wrong or missing checksum; a copied database file has none"),
     text_flag("wal-dir", "", "Path to the WAL directory (not supported: the log lies in the data directory)"),
 ];
 

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) const COMMANDS: &[Command] = &[Command {
     name: "txn",
     usage: "[options]",
-    about: "Txn processes all the requests in one transaction",
+    about: "Compare keys, then run requests, atomically",
     detail: "Reads from standard input: comparisons, requests if all of them hold, requests if not. One is on a line, and\n\
              an empty line ends each of the three parts. If the input ends before that, nothing is done.\n\n\
              compares:        <target>(\"<key>\") <operator> \"<value>\"\n\
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
              operator:        <, =, != or >\n\
              requests:        get, put and del with their flags",
     example: "txn <<<'mod(\"key1\") > \"0\"\n\nput key1 \"overwrote-key1\"\n\nput key1 \"created-key1\"\n'",
-    flags: &[switch("interactive", "Input transaction in interactive mode").short('i')],
+    flags: &[switch("interactive", "prompt for each of the three parts").short('i')],
     run: Run::Online(|session, line| Box::pin(run(session, line))),
 }];
 

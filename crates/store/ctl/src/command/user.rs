@@ -23,21 +23,21 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "user add",
         usage: "<user name or user:password> [options]",
-        about: "Adds a new user",
+        about: "Create a user without roles",
         detail: "",
         example: "user add alice\nuser add alice --interactive=false <password-file\nuser add proxy --no-password",
         flags: &[
             switch("interactive", "Ask for the password twice; false reads it as one line of standard input")
                 .on(),
-            text("new-user-password", "", "Supply password from the command line flag"),
-            switch("no-password", "Create a user without password (CN based auth only)"),
+            text("new-user-password", "", "use this password instead of asking"),
+            switch("no-password", "the user logs in only by a certificate's common name"),
         ],
         run: Run::Online(|session, line| Box::pin(add(session, line))),
     },
     Command {
         name: "user delete",
         usage: "<user name>",
-        about: "Deletes a user",
+        about: "Remove a user's account",
         detail: "",
         example: "user delete alice",
         flags: &[],
@@ -46,16 +46,16 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "user get",
         usage: "<user name> [options]",
-        about: "Gets detailed information of a user",
+        about: "Show a user's roles",
         detail: "",
         example: "user get alice --detail",
-        flags: &[switch("detail", "Show permissions of roles granted to the user")],
+        flags: &[switch("detail", "also print what each role allows")],
         run: Run::Online(|session, line| Box::pin(get(session, line))),
     },
     Command {
         name: "user list",
         usage: "",
-        about: "Lists all users",
+        about: "Show the name of every user",
         detail: "",
         example: "user list",
         flags: &[],
@@ -64,7 +64,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "user passwd",
         usage: "<user name> [options]",
-        about: "Changes password of user",
+        about: "Set a user's password",
         detail: "",
         example: "user passwd alice",
         flags: &[switch(
@@ -77,7 +77,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "user grant-role",
         usage: "<user name> <role name>",
-        about: "Grants a role to a user",
+        about: "Give a user one more role",
         detail: "",
         example: "user grant-role alice readers",
         flags: &[],
@@ -86,7 +86,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "user revoke-role",
         usage: "<user name> <role name>",
-        about: "Revokes a role from a user",
+        about: "Withdraw one of a user's roles",
         detail: "",
         example: "user revoke-role alice readers",
         flags: &[],

@@ -28,17 +28,17 @@ use crate::{
 };
 
 const FLAGS: &[Flag] = &[
-    switch("interactive", "Interactive mode").short('i'),
-    switch("prefix", "Watch on a prefix if prefix is set"),
-    switch("prev-kv", "get the previous key-value pair before the event happens"),
-    switch("progress-notify", "get periodic watch progress notification from server"),
-    number("rev", "0", "Revision to start watching"),
+    switch("interactive", "read commands from standard input").short('i'),
+    switch("prefix", "follow every key that begins with <key>"),
+    switch("prev-kv", "also print what each change replaced"),
+    switch("progress-notify", "print the revision from time to time while nothing changes"),
+    number("rev", "0", "replay changes from this revision on (0: only new ones)"),
 ];
 
 pub(crate) const COMMANDS: &[Command] = &[Command {
     name: "watch",
-    usage: "[options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
-    about: "Watches events stream on keys or prefixes",
+    usage: "[options] [key or prefix] [range_end] [--] [command [argument...]]",
+    about: "Print changes to keys as they happen",
     detail: "The key may also come from ETCDCTL_WATCH_KEY and the end of a range from ETCDCTL_WATCH_RANGE_END.\n\
              A command after -- runs for each event with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY\n\
              and ETCD_WATCH_VALUE in its environment. In interactive mode, lines `watch [options] key [range_end]`\n\

@@ -15,7 +15,7 @@ macro_rules! rows {
 
 rows! {
     // The member.
-    Value Honoured "name" "default" "Human-readable name of this member.";
+    Value Honoured "name" "default" "What this member is called.";
     Value Honoured "data-dir" "" "Data directory; ${name}.etcd if empty.";
     Value Honoured "wal-dir" "" "Separate directory for the log.";
     Value Honoured "snapshot-count" "100000" "Log entries kept behind the durable state for members that lag.";
@@ -23,9 +23,9 @@ rows! {
     Value Honoured "heartbeat-interval" "100" "Milliseconds between heartbeats.";
     Value Honoured "election-timeout" "1000" "Milliseconds without a heartbeat until an election.";
     Switch Ignored "initial-election-tick-advance" "true" "Shorten the first election at boot.";
-    Value Honoured "listen-peer-urls" "http://localhost:2380" "URLs to listen on for peers.";
-    Value Honoured "listen-client-urls" "http://localhost:2379" "URLs to listen on for clients.";
-    Value Honoured "listen-client-http-urls" "" "URLs to listen on for HTTP-only clients.";
+    Value Honoured "listen-peer-urls" "http://localhost:2380" "Accept peers at these URLs.";
+    Value Honoured "listen-client-urls" "http://localhost:2379" "Accept clients at these URLs.";
+    Value Honoured "listen-client-http-urls" "" "Accept HTTP-only clients at these URLs.";
     Value Ignored "max-snapshots" "5" "Snapshot files to keep.";
     Value Ignored "max-wals" "5" "Log files to keep.";
     Value Honoured "quota-backend-bytes" "0" "Size that raises the NOSPACE alarm; 0 means 2 GiB, negative means none.";
