@@ -29,6 +29,7 @@ pub mod managed_fields;
 pub mod meta;
 pub mod names;
 pub mod patch;
+mod pem;
 pub mod pattern;
 mod printer;
 pub mod protobuf;

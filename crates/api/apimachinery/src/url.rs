@@ -2,6 +2,24 @@
 //!
 //! Not here: requests.
 
+#[doc(hidden)]
+pub use percent_encoding::{AsciiSet, utf8_percent_encode as escape};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+
+/// What is escaped in the name or value of a query parameter.
+#[doc(hidden)]
+pub static QUERY: AsciiSet = all_but(b"-._~");
+static PATH: AsciiSet = all_but(b"-._~$&+,/:;=@");
+
+/// All characters but letters, digits and `kept`.
+#[doc(hidden)]
+pub const fn all_but(kept: &[u8]) -> AsciiSet {
+    match kept {
+        [] => NON_ALPHANUMERIC.add(b'%'),
+        [first, rest @ ..] => all_but(rest).remove(*first),
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Url {
     /// In lower case
@@ -77,14 +95,7 @@ impl Url {
             return self.raw_path.clone();
         }
         let path = unescape(&self.raw_path, Part::Path).unwrap_or_default();
-        let mut escaped = String::with_capacity(path.len());
-        for byte in path {
-            match is_escaped(byte, Part::Path) {
-                true => escaped.push_str(&format!("%{byte:02X}")),
-                false => escaped.push(char::from(byte)),
-            }
-        }
-        escaped
+        percent_encode(&path, &PATH).to_string()
     }
 
     /// Keys and values of the query, in order. Invalid pairs are omitted.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::url;
 use apimachinery::meta;
 use apimachinery::views::ViewMut;
 use apimachinery::views::metav1::DeleteOptionsMut;
@@ -359,7 +360,7 @@ impl Api {
             path.push(separator);
             path.push_str(key);
             path.push('=');
-            push_encoded(&mut path, value, b"-._~");
+            path.extend(url::escape(value, &url::QUERY));
             separator = '&';
         }
         Ok(Call { method, path, body, accept: JSON, minimal: false, brief: self.brief })
@@ -398,19 +399,9 @@ fn push_segment(path: &mut String, segment: &str, what: &str) -> Result<(), Erro
     if segment.is_empty() || segment == "." || segment == ".." || segment.contains('/') {
         return Err(Error::Request(format!("{segment:?} cannot be a {what}")));
     }
-    push_encoded(path, segment, b"-._~!$&'()*+,;=:@");
+    static SEGMENT: url::AsciiSet = url::all_but(b"-._~!$&'()*+,;=:@");
+path.extend(url::escape(segment, &SEGMENT));
     Ok(())
-}
-
-/// Percent-encodes all but letters, digits and `safe`.
-fn push_encoded(out: &mut String, text: &str, safe: &[u8]) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || safe.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -14,7 +14,6 @@ mod event;
 mod fake;
 mod framing;
 mod informer;
-mod kubeconfig;
 mod leader;
 mod object_text;
 mod release;

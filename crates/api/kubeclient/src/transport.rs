@@ -19,8 +19,9 @@ use tower::{Service, ServiceExt};
 
 use crate::{Body, BoxError};
 
-pub use exec::{ExecError, ExecPlugin, ExecVariable};
-pub use tls::{Endpoint, EndpointError};
+pub use exec::ExecError;
+pub use kubeconfig::{Endpoint, ExecPlugin, ExecVariable};
+pub use tls::EndpointError;
 
 /// A service in this process, for example the API server acting for one user.
 pub type LocalService = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use apiconfig::Config;
 use apiconfig::reloading_file::ReloadingFile;
+use apimachinery::url;
 use apimachinery::kinds::Resource;
 use apimachinery::kinds::custom::has_condition;
 use apimachinery::status::Status;
@@ -210,18 +211,8 @@ pub(crate) fn set_user(headers: &mut HeaderMap, user: &User) -> Result<(), Statu
 
 /// Source: client-go transport `headerKeyEscape`.
 fn escape_key(key: &str) -> String {
-    let mut escaped = String::new();
-    for byte in key.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => escaped.push(byte.into()),
-            b'!' | b'#' | b'$' | b'&' | b'\'' | b'*' | b'+' | b'-' | b'.' | b'^' | b'_' | b'`' | b'|'
-            | b'~' => {
-                escaped.push(byte.into());
-            }
-            _ => escaped.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    escaped
+    static KEY: url::AsciiSet = url::all_but(b"!#$&'*+-.^_`|~");
+    url::escape(key, &KEY).to_string()
 }
 
 #[cfg(test)]

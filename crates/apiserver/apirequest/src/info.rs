@@ -191,14 +191,7 @@ fn decode_query(text: &str) -> Option<String> {
 
 /// Encodes a text as the value of a query parameter.
 pub fn encode_query(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => encoded.push(byte.into()),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
+    apimachinery::url::escape(text, &apimachinery::url::QUERY).to_string()
 }
 
 /// Decodes percent escapes. NUL bytes and invalid UTF-8 are refused.

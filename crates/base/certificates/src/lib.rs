@@ -12,10 +12,12 @@ mod der;
 mod p521;
 mod pem;
 mod suites;
+mod system;
 
 pub use anchors::{
     AcceptAny, Anchors, ClientVerifier, ServerVerifier, verify_tls12_signature, verify_tls13_signature,
 };
 pub use p521::provider;
-pub use pem::{Unusable, certificates, client_warning, key_pair, private_key};
+pub use pem::{Unusable, certificate_pem, certificates, client_warning, key_pair, private_key};
 pub use suites::{UnknownSuite, cipher_suite, provider_with_suites};
+pub use system::system_authorities;

@@ -41,6 +41,12 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unusable
     if list.is_empty() { Err(Unusable::NoCertificate) } else { Ok(list) }
 }
 
+#[doc(hidden)]
+pub fn certificate_pem(der: &[u8]) -> String {
+    let lines = ::pem::EncodeConfig::new().set_line_ending(::pem::LineEnding::LF);
+    ::pem::encode_config(&::pem::Pem::new("CERTIFICATE", der), lines)
+}
+
 /// The first private key of a PEM text.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, Unusable> {
     let has = |text: &[u8]| pem.windows(text.len()).any(|part| part == text);

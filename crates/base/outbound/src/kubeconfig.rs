@@ -1,102 +1,85 @@
-//! Reads the server and credentials of a kubeconfig's current context.
+//! The options that follow from a kubeconfig's current context.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubeconfig::{Credentials, KubeConfig, Named};
 use serde_json::Value;
 
 use crate::{Authorization, ConfigError, Identity, Options, Trust, tls};
 
-/// An entry of `clusters`, `users` or `contexts`.
-struct Entry<'a> {
-    fields: &'a Value,
-    directory: &'a Path,
-}
-
 pub(crate) fn options(config: &Value, directory: &Path) -> Result<Options, ConfigError> {
-    let entry = |list: &str, field: &str, name: &str| {
-        let found = config[list].as_array().into_iter().flatten().find(|entry| entry["name"] == name);
-        found.map(|entry| Entry { fields: &entry[field], directory })
-    };
-    let missing = |text: String| ConfigError::Kubeconfig(text);
-    let current = config["current-context"].as_str().unwrap_or_default();
-    let context = entry("contexts", "context", current)
-        .ok_or_else(|| missing(format!("has no context named {current:?}, its current-context")))?;
-    let named = context.text("cluster");
-    let cluster = entry("clusters", "cluster", named)
-        .ok_or_else(|| missing(format!("has no cluster named {named:?}")))?;
-    let nobody = Value::Null;
-    let user = match context.text("user") {
-        "" => Entry { fields: &nobody, directory },
-        named => {
-            entry("users", "user", named).ok_or_else(|| missing(format!("has no user named {named:?}")))?
-        }
-    };
-    for (entry, field) in [(&user, "exec"), (&user, "auth-provider"), (&cluster, "proxy-url")] {
-        if !matches!(&entry.fields[field], Value::Null) && entry.fields[field] != "" {
-            return Err(missing(format!("has {field}, which this server does not support")));
+    let config = KubeConfig::from_tree(config.clone(), directory)
+        .map_err(|error| ConfigError::Kubeconfig(format!("is not valid: {error}")))?;
+
+    let current = &config.current_context;
+    let context = find(&config.contexts, "context", current).map_err(|_| {
+        ConfigError::Kubeconfig(format!("has no context named {current:?}, its current-context"))
+    })?;
+    let cluster = find(&config.clusters, "cluster", &context.cluster)?;
+    let nobody = Credentials::default();
+    let user = if context.user.is_empty() { &nobody } else { find(&config.users, "user", &context.user)? };
+
+    for (field, is_set) in [
+        ("exec", user.exec.is_some()),
+        ("auth-provider", user.auth_provider.is_some()),
+        ("proxy-url", cluster.proxy_url.is_some()),
+    ] {
+        if is_set {
+            return Err(ConfigError::Kubeconfig(format!("has {field}, which this server does not support")));
         }
     }
-    let trust = if cluster.fields["insecure-skip-tls-verify"] == true {
+
+    let trust = if cluster.insecure_skip_tls_verify {
         Trust::Anyone
     } else {
-        cluster.bytes("certificate-authority")?.map_or(Trust::System, Trust::Authorities)
+        bytes("certificate-authority", &cluster.certificate_authority_data, &cluster.certificate_authority)?
+            .map_or(Trust::System, Trust::Authorities)
     };
-    let server_name = cluster.text("tls-server-name");
     Ok(Options {
-        url: cluster.text("server").to_owned(),
+        url: cluster.server.clone(),
         trust,
-        identity: user.identity()?,
-        authorization: user.authorization(),
-        server_name: (!server_name.is_empty()).then(|| server_name.to_owned()),
+        identity: identity(user)?,
+        authorization: authorization(user),
+        server_name: cluster.tls_server_name.clone(),
         service: None,
     })
 }
 
-impl Entry<'_> {
-    fn text(&self, field: &str) -> &str {
-        self.fields[field].as_str().unwrap_or_default()
+fn find<'a, T>(list: &'a [Named<T>], what: &str, name: &str) -> Result<&'a T, ConfigError> {
+    let found = list.iter().find(|entry| entry.name == name).map(|entry| &entry.content);
+    found.ok_or_else(|| ConfigError::Kubeconfig(format!("has no {what} named {name:?}")))
+}
+
+/// Data in base64 takes precedence over a file.
+fn bytes(what: &'static str, data: &Option<String>, file: &Option<String>) -> Result<Option<Vec<u8>>, ConfigError> {
+    match data {
+        Some(data) => STANDARD.decode(data).map(Some).map_err(|_| ConfigError::Base64 { what }),
+        None => file.as_ref().map(|file| tls::read(Path::new(file))).transpose(),
+    }
+}
+
+fn identity(user: &Credentials) -> Result<Identity, ConfigError> {
+    let is_embedded = user.client_certificate_data.is_some() || user.client_key_data.is_some();
+    if !is_embedded && let (Some(chain), Some(key)) = (&user.client_certificate, &user.client_key) {
+        return Ok(Identity::Files { chain: chain.into(), key: key.into() });
     }
 
-    fn path(&self, field: &str) -> Option<PathBuf> {
-        let path = self.text(field);
-        (!path.is_empty()).then(|| self.directory.join(path))
+    let chain = bytes("client-certificate", &user.client_certificate_data, &user.client_certificate)?;
+    let key = bytes("client-key", &user.client_key_data, &user.client_key)?;
+    match (chain, key) {
+        (Some(chain), Some(key)) => Ok(Identity::Pem { chain, key }),
+        (None, None) => Ok(Identity::None),
+        _ => Err(ConfigError::Kubeconfig("has only one of client-certificate and client-key".to_owned())),
     }
+}
 
-    /// `FIELD-data` in base64, which takes precedence, or the content of the file that `FIELD` names.
-    fn bytes(&self, field: &'static str) -> Result<Option<Vec<u8>>, ConfigError> {
-        match self.text(&format!("{field}-data")) {
-            "" => self.path(field).map(|path| tls::read(&path)).transpose(),
-            data => STANDARD.decode(data).map(Some).map_err(|_| ConfigError::Base64 { what: field }),
-        }
-    }
-
-    fn identity(&self) -> Result<Identity, ConfigError> {
-        let embedded =
-            !self.text("client-certificate-data").is_empty() || !self.text("client-key-data").is_empty();
-        if !embedded
-            && let (Some(chain), Some(key)) = (self.path("client-certificate"), self.path("client-key"))
-        {
-            return Ok(Identity::Files { chain, key });
-        }
-        match (self.bytes("client-certificate")?, self.bytes("client-key")?) {
-            (Some(chain), Some(key)) => Ok(Identity::Pem { chain, key }),
-            (None, None) => Ok(Identity::None),
-            _ => Err(ConfigError::Kubeconfig("has only one of client-certificate and client-key".to_owned())),
-        }
-    }
-
-    fn authorization(&self) -> Authorization {
-        if let Some(path) = self.path("tokenFile") {
-            return Authorization::BearerFile(path);
-        }
-        match (self.text("token"), self.text("username")) {
-            ("", "") => Authorization::None,
-            ("", user) => {
-                Authorization::Basic { user: user.to_owned(), password: self.text("password").to_owned() }
-            }
-            (token, _) => Authorization::Bearer(token.to_owned()),
-        }
+fn authorization(user: &Credentials) -> Authorization {
+    match (&user.token_file, &user.token, &user.username) {
+        (Some(path), ..) => Authorization::BearerFile(path.into()),
+        (_, Some(token), _) => Authorization::Bearer(token.clone()),
+        (.., Some(name)) => Authorization::Basic { user: name.clone(), password: user.password.clone().unwrap_or_default() },
+        _ => Authorization::None,
     }
 }

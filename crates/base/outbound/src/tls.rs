@@ -167,22 +167,10 @@ impl ResolvesClientCert for FilePair {
     }
 }
 
-/// Where Linux distributions keep their trusted CAs. Source: Go crypto/x509/root_linux.go.
-const ROOT_FILES: &[&str] = &[
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/pki/tls/cacert.pem",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// Read once. Certificates that rustls cannot parse are skipped, as in Go.
 static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
-    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let files = named.map_or_else(|| ROOT_FILES.iter().map(PathBuf::from).collect(), |file| vec![file]);
     let mut roots = RootCertStore::empty();
-    if let Some(pem) = files.iter().find_map(|file| fs::read(file).ok()) {
+    if let Some(pem) = certificates::system_authorities() {
         let list: Vec<CertificateDer<'static>> = certificates::certificates(&pem).unwrap_or_default();
         roots.add_parsable_certificates(list);
     }

@@ -92,10 +92,7 @@ impl Invitation {
         let Some(authority) = chain.iter().find(|certificate| token.pins(certificate)) else {
             bail!("{url} is not the cluster for which the token was made: it has another CA, or a new one");
         };
-        let pem = format!(
-            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-            STANDARD.encode(authority)
-        );
+        let pem = certificates::certificate_pem(authority);
         let endpoint = Endpoint {
             servers: vec![url],
             ca_pem: Some(pem.into_bytes()),

@@ -1,6 +1,7 @@
 //! Reads the subresource `history` of objects. Not here: what comes back (plan.rs), and how (revive.rs).
 
 use anyhow::{Context as _, Result, bail};
+use apimachinery::url;
 use apimachinery::views::View as _;
 use apimachinery::views::metav1::APIResourceList;
 use apimachinery::{meta, time};
@@ -183,9 +184,5 @@ pub(super) fn collection(resource: &ApiResource, namespace: &str) -> String {
 }
 
 fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escape).collect()
+    url::escape(text, &url::QUERY).to_string()
 }

@@ -9,22 +9,9 @@ use rustls::{
     sign::SingleCertAndKey,
 };
 
-/// Where Linux distributions keep their trusted CAs. Source: Go's crypto/x509/root_linux.go.
-const SYSTEM_AUTHORITIES: [&str; 6] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/pki/tls/cacert.pem",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// The system's trusted CAs in PEM form. As in Go programs, `SSL_CERT_FILE` overrides the location.
 pub fn system_authorities() -> Option<Vec<u8>> {
-    if let Some(path) = std::env::var_os("SSL_CERT_FILE") {
-        return std::fs::read(path).ok();
-    }
-    SYSTEM_AUTHORITIES.iter().find_map(|path| std::fs::read(path).ok())
+    certificates::system_authorities()
 }
 
 /// TLS options of a client.

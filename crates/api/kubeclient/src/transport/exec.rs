@@ -11,7 +11,7 @@ use std::sync::Arc;
 use apimachinery::{Value, time};
 use certificates::Unusable;
 use rustls::sign::CertifiedKey;
-use serde::{Deserialize, Serialize};
+use kubeconfig::ExecPlugin;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
@@ -21,30 +21,6 @@ use super::tls::{EndpointError, secret};
 
 const GROUP: &str = "client.authentication.k8s.io";
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-
-/// The `exec` part of a kubeconfig's user.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ExecPlugin {
-    pub command: String,
-    pub args: Vec<String>,
-    pub env: Vec<ExecVariable>,
-    pub api_version: String,
-    /// Shown if the program is not installed.
-    pub install_hint: String,
-    pub provide_cluster_info: bool,
-    pub interactive_mode: String,
-    /// Cluster information for the program; passed if `provide_cluster_info` is set.
-    #[serde(skip)]
-    pub cluster: Value,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
-#[serde(default)]
-pub struct ExecVariable {
-    pub name: String,
-    pub value: String,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecError {
@@ -90,52 +66,51 @@ enum CredentialError {
     Expiration,
 }
 
-impl ExecPlugin {
     /// Checks the configuration without running the program.
-    pub(super) fn check(&self) -> Result<(), ExecError> {
-        let command = || self.command.clone();
-        if self.command.is_empty() {
+    pub(super) fn check(plugin: &ExecPlugin) -> Result<(), ExecError> {
+        let command = || plugin.command.clone();
+        if plugin.command.is_empty() {
             return Err(ExecError::NoCommand);
         }
-        let version = self.api_version.strip_prefix(GROUP).unwrap_or_default();
-        match (version, self.interactive_mode.as_str()) {
+        let version = plugin.api_version.strip_prefix(GROUP).unwrap_or_default();
+        match (version, plugin.interactive_mode.as_str()) {
             ("/v1beta1", "") | ("/v1" | "/v1beta1", "Never" | "IfAvailable" | "Always") => Ok(()),
             ("/v1" | "/v1beta1", mode) => Err(ExecError::Mode { command: command(), mode: mode.to_owned() }),
-            _ => Err(ExecError::Version { command: command(), version: self.api_version.clone() }),
+            _ => Err(ExecError::Version { command: command(), version: plugin.api_version.clone() }),
         }
     }
 
-    pub(super) async fn run(&self) -> Result<RequestAuth, ExecError> {
+    pub(super) async fn run(plugin: &ExecPlugin) -> Result<RequestAuth, ExecError> {
         let has_terminal = std::io::stdin().is_terminal();
-        let interactive = match self.interactive_mode.as_str() {
+        let interactive = match plugin.interactive_mode.as_str() {
             "Never" => false,
             "Always" if !has_terminal => {
-                return Err(ExecError::NoTerminal { command: self.command.clone() });
+                return Err(ExecError::NoTerminal { command: plugin.command.clone() });
             }
             _ => has_terminal,
         };
         let mut info = json!({
-            "apiVersion": self.api_version, "kind": "ExecCredential", "spec": {"interactive": interactive}});
-        if self.provide_cluster_info {
-            info["spec"]["cluster"] = self.cluster.clone();
+            "apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": {"interactive": interactive}});
+        if plugin.provide_cluster_info {
+            info["spec"]["cluster"] = plugin.cluster.clone();
         }
-        let output = self.output(&info, interactive).await?;
-        self.read(&output)
-            .map_err(|error| ExecError::Answer { command: self.command.clone(), reason: error.to_string() })
+        let output = output(plugin, &info, interactive).await?;
+        read(plugin, &output)
+            .map_err(|error| ExecError::Answer { command: plugin.command.clone(), reason: error.to_string() })
     }
 
-    async fn output(&self, info: &Value, interactive: bool) -> Result<Vec<u8>, ExecError> {
+    async fn output(plugin: &ExecPlugin, info: &Value, interactive: bool) -> Result<Vec<u8>, ExecError> {
         let failed = |source: std::io::Error| match source.kind() {
             std::io::ErrorKind::NotFound => {
-                let hint = if self.install_hint.is_empty() { "" } else { ": " };
-                let hint = format!("{hint}{}", self.install_hint.trim());
-                ExecError::Missing { command: self.command.clone(), hint }
+                let hint = if plugin.install_hint.is_empty() { "" } else { ": " };
+                let hint = format!("{hint}{}", plugin.install_hint.trim());
+                ExecError::Missing { command: plugin.command.clone(), hint }
             }
-            _ => ExecError::Run { command: self.command.clone(), source },
+            _ => ExecError::Run { command: plugin.command.clone(), source },
         };
-        let mut child = Command::new(&self.command)
-            .args(&self.args)
-            .envs(self.env.iter().map(|variable| (&variable.name, &variable.value)))
+        let mut child = Command::new(&plugin.command)
+            .args(&plugin.args)
+            .envs(plugin.env.iter().map(|variable| (&variable.name, &variable.value)))
             .env("KUBERNETES_EXEC_INFO", info.to_string())
             .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
             .stdout(Stdio::piped())
@@ -150,16 +125,16 @@ impl ExecPlugin {
         if status.success() {
             Ok(output)
         } else {
-            Err(ExecError::Failed { command: self.command.clone(), status })
+            Err(ExecError::Failed { command: plugin.command.clone(), status })
         }
     }
 
-    fn read(&self, output: &[u8]) -> Result<RequestAuth, CredentialError> {
+    fn read(plugin: &ExecPlugin, output: &[u8]) -> Result<RequestAuth, CredentialError> {
         // The parser's message would quote the output, which may contain secrets.
         let answer: Value = serde_json::from_slice(output).map_err(|_| CredentialError::NotJson)?;
-        if answer["kind"] != "ExecCredential" || answer["apiVersion"] != self.api_version.as_str() {
+        if answer["kind"] != "ExecCredential" || answer["apiVersion"] != plugin.api_version.as_str() {
             let printed = format!("{} {}", answer["apiVersion"], answer["kind"]);
-            return Err(CredentialError::Kind { expected: self.api_version.clone(), printed });
+            return Err(CredentialError::Kind { expected: plugin.api_version.clone(), printed });
         }
         let status = &answer["status"];
         let text = |field: &str| status[field].as_str().filter(|text| !text.is_empty());
@@ -179,7 +154,6 @@ impl ExecPlugin {
         };
         Ok(RequestAuth { authorization, certificate: certificate.map(Arc::new), expires_s })
     }
-}
 
 fn key_pair(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, Unusable> {
     let chain = certificates::certificates(chain)?;

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::HeaderValue;
+use kubeconfig::ExecPlugin;
 use rustls::sign::CertifiedKey;
 use supervise::Tasks;
 use tokio::sync::Mutex;
 
-use super::exec::ExecPlugin;
+use super::exec;
 use crate::BoxError;
 
 /// How long the content of a token file is cached. Source: client-go transport/token_source.go.
@@ -82,7 +83,7 @@ impl Identity {
                     {
                         return Ok(auth.clone());
                     }
-                    let auth = Arc::new(plugin.run().await?);
+                    let auth = Arc::new(exec::run(plugin).await?);
                     *cached = Some(auth.clone());
                     Ok(auth)
                 });

@@ -116,17 +116,17 @@ impl Remote {
     }
 
     pub(super) fn new(endpoint: Endpoint) -> Result<Remote, EndpointError> {
-        let servers = endpoint.parse_servers()?;
+        let servers = tls::parse_servers(endpoint)?;
         let connector = Connector {
-            tls: endpoint.tls(&servers)?,
-            server_name: endpoint.server_name()?,
-            proxy: endpoint.proxy()?,
+            tls: tls::client_config(endpoint, &servers)?,
+            server_name: tls::server_name(endpoint)?,
+            proxy: tls::proxy(endpoint)?,
         };
         Ok(Remote {
             connections: Arc::new(Connections::new(connector)),
             preferred: Preferred { index: Arc::default(), servers: servers.len() },
             servers: servers.into(),
-            identity: endpoint.identity()?,
+            identity: tls::identity(endpoint)?,
         })
     }
 

@@ -50,7 +50,6 @@ const ATTRIBUTES: [u8; 9] = [6, 8, 7, 9, 17, ORGANIZATION, 11, COMMON_NAME, SERI
 const COMMON_NAME: u8 = 3;
 const SERIAL_NUMBER: u8 = 5;
 const ORGANIZATION: u8 = 10;
-const PEM_LINE: usize = 64;
 
 #[derive(Debug)]
 pub struct Signer {
@@ -152,7 +151,7 @@ impl Signer {
         let certificate = parameters.signed_by(&requested.key, &self.issuer)?;
         let certificate = with_subject(certificate.der(), &requested.subject, self.issuer.key())
             .ok_or(SignError::Subject)?;
-        Ok(pem(&certificate) + &self.chain_pem)
+        Ok(certificates::certificate_pem(&certificate) + &self.chain_pem)
     }
 }
 
@@ -230,16 +229,6 @@ fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     }
     der.extend(content);
     der
-}
-
-fn pem(certificate: &[u8]) -> String {
-    let text = STANDARD.encode(certificate);
-    let mut pem = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for line in text.as_bytes().chunks(PEM_LINE) {
-        pem.extend(line.iter().copied().map(char::from));
-        pem.push('\n');
-    }
-    pem + "-----END CERTIFICATE-----\n"
 }
 
 fn set_validity(parameters: &mut CertificateParams, begin_s: i64, end_s: i64) {

@@ -9,6 +9,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+pub(super) use crate::pem::blocks;
 use crate::views::certificatesv1::CertificateSigningRequest;
 
 #[derive(Debug, thiserror::Error)]
@@ -66,30 +67,6 @@ pub(super) enum CertificatesError {
 }
 
 pub(super) const CERTIFICATE: &str = "CERTIFICATE";
-
-pub(super) struct Block<'a> {
-    pub(super) label: &'a str,
-    pub(super) has_headers: bool,
-    pub(super) der: Vec<u8>,
-}
-
-impl Block<'_> {
-    /// `None` unless the block has exactly one.
-    pub(super) fn certificate(&self) -> Option<X509Certificate<'_>> {
-        X509Certificate::from_der(&self.der).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, found)| found)
-    }
-}
-
-/// Text that is no complete block is ignored.
-pub(super) fn blocks(pem: &str) -> impl Iterator<Item = Block<'_>> {
-    pem.split("-----BEGIN ").skip(1).filter_map(|block| {
-        let (label, rest) = block.split_once("-----")?;
-        let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
-        let data: String =
-            body.lines().filter(|line| !line.contains(':')).flat_map(str::split_whitespace).collect();
-        Some(Block { label, has_headers: body.contains(':'), der: STANDARD.decode(data).ok()? })
-    })
-}
 
 /// `encoded` must be base64 of PEM that contains only certificates.
 pub(super) fn check_certificates(encoded: &str) -> Result<(), CertificatesError> {

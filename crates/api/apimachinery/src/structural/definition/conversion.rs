@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::is_established;
+use crate::pem::{self, Block};
 use crate::status::FieldError;
 use crate::views::apiextensionsv1::{CustomResourceDefinition, WebhookConversion};
 use crate::views::{TextsAt, View, collect_errors};
@@ -68,10 +69,7 @@ fn bundle_error(definition: &Value) -> Option<&'static str> {
     let bytes = BASE64.decode(given).unwrap_or_default();
     let mut why = "unable to parse bytes as PEM block";
     let mut is_malformed = false;
-    for block in String::from_utf8_lossy(&bytes).split("-----BEGIN ").skip(1) {
-        let Some((label, rest)) = block.split_once("-----") else { continue };
-        let Some((body, _)) = rest.split_once("-----END ") else { continue };
-        let Ok(der) = BASE64.decode(body.split_whitespace().collect::<String>()) else { continue };
+    for Block { label, der, .. } in pem::blocks(&String::from_utf8_lossy(&bytes)) {
         why = "no valid certificate authority data seen";
         if label == "CERTIFICATE" {
             X509Certificate::from_der(&der).err()?;

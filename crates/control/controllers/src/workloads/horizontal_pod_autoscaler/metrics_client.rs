@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::url;
 use apimachinery::quantity::Quantity;
 use apimachinery::views::autoscalingv2::{CrossVersionObjectReference, MetricIdentifier};
 use apimachinery::views::corev1::Pod;
@@ -93,13 +94,8 @@ struct MetricValue {
     value: Value,
 }
 
-/// Percent-encodes all but letters, digits and marks that paths and queries may have.
 fn encoded(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    url::escape(text, &url::QUERY).to_string()
 }
 
 fn millis(value: &Value) -> i64 {

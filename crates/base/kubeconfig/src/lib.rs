@@ -4,7 +4,10 @@
 //! are embedded (base64) or file names relative to the kubeconfig. Refused when used: `auth-provider` plugins, which
 //! kubectl no longer supports either. Not here: which files are read (find.rs).
 
+// Programs use it through `kubeclient`.
+
 mod authorities;
+mod endpoint;
 mod find;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use crate::{Endpoint, ExecPlugin};
+pub use self::endpoint::{Endpoint, ExecPlugin, ExecVariable};
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case", default)]
@@ -189,12 +192,8 @@ impl KubeConfig {
     /// Parses YAML or JSON. `path` is used in errors, and its folder resolves relative file names.
     pub fn parse(bytes: &[u8], path: &Path) -> Result<KubeConfig, KubeConfigError> {
         let wrong = |reason: String| KubeConfigError::Syntax { path: path.to_owned(), reason };
-        let (mut tree, _) = yaml::decode(bytes).map_err(|error| wrong(error.to_string()))?;
-        remove_empty(&mut tree);
-        if tree.is_null() {
-            return Ok(KubeConfig::default()); // `kubectl config` creates such files
-        }
-        let mut config: KubeConfig = serde_json::from_value(tree).map_err(|error| {
+        let (tree, _) = yaml::decode(bytes).map_err(|error| wrong(error.to_string()))?;
+        let config = KubeConfig::from_tree(tree, path.parent().unwrap_or(Path::new(""))).map_err(|error| {
             let quotes =
                 if error.to_string().ends_with("expected a string") { "; put it in quotes" } else { "" };
             wrong(format!("{error}{quotes}"))
@@ -202,7 +201,19 @@ impl KubeConfig {
         if config.kind != "Config" {
             return Err(wrong(format!("kind is {:?}, expected \"Config\"", config.kind)));
         }
-        config.resolve_paths(path.parent().unwrap_or(Path::new("")));
+        Ok(config)
+    }
+
+    /// Relative file names start at `folder`.
+    #[doc(hidden)]
+    pub fn from_tree(mut tree: serde_json::Value, folder: &Path) -> serde_json::Result<KubeConfig> {
+        remove_empty(&mut tree);
+        if tree.is_null() {
+            return Ok(KubeConfig::default()); // `kubectl config` creates such files
+        }
+
+        let mut config: KubeConfig = serde_json::from_value(tree)?;
+        config.resolve_paths(folder);
         Ok(config)
     }
 
@@ -405,18 +416,12 @@ fn scalar(text: &str) -> String {
     if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
-#[cfg(unix)]
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(content)?;
     file.sync_all()
-}
-
-#[cfg(not(unix))]
-fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    fs::write(path, content)
 }
 
 impl fmt::Debug for Credentials {
