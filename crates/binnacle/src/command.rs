@@ -29,17 +29,11 @@ const PROGRAM_NAMES: &[(&str, &str)] = &[
     ("etcdutl", "utl"),
 ];
 
-/// Raises the soft limit of open files to the hard limit, as Go programs do. The soft limit is often 1024, and each
-/// client connection needs a file. Errors are ignored.
-fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-}
-
 /// The `main` of the program `binnacle`.
 pub fn main() -> ExitCode {
-    raise_file_limit();
+    // With a lower limit, the servers take fewer connections.
+    drop(platform::raise_file_limit());
+
     let words = arguments(std::env::args_os().collect());
     let cli = Cli::try_parse_from(&words).unwrap_or_else(|error| {
         if error.use_stderr() {

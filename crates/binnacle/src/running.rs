@@ -75,8 +75,7 @@ pub(crate) fn folder() -> Result<PathBuf> {
 
 pub(crate) fn host() -> String {
     let processes = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
-    let machine = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("{} {}", machine.trim(), processes.display())
+    format!("{} {}", platform::host_name(), processes.display())
 }
 
 /// Puts this process on the list. A cluster also runs without that, as under an account without a home folder.

@@ -12,7 +12,6 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The binary under test: `BINNACLE_BIN`, or the one that cargo built next to the running test.
 pub fn binary() -> Result<PathBuf> {
@@ -33,9 +32,8 @@ pub fn binary() -> Result<PathBuf> {
 
 /// Raises the limit of open files for this process and its children to the hard limit. Returns the limit.
 pub fn raise_open_files_max() -> Result<u64> {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
-    Ok(limit.maximum.unwrap_or(u64::MAX))
+    platform::raise_file_limit()?;
+    Ok(platform::open_files_max())
 }
 
 /// Returns `count` different loopback ports that were free a moment ago. They are below the range for outgoing

@@ -4,7 +4,6 @@
 //! number of series is limited.
 //! Not here: the store's metrics.
 
-mod process;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -238,7 +237,7 @@ impl Metrics {
         if let Err(error) = encoder.encode(&families, &mut text) {
             tracing::warn!(%error, "failed to encode metrics");
         }
-        text.extend(process::text().bytes());
+        text.extend(platform::metrics_text().bytes());
         (text, encoder.format_type().to_string())
     }
 }

@@ -140,7 +140,7 @@ pub(crate) fn issue_store(
 }
 
 pub(super) fn machine_name() -> Option<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned();
+    let name = platform::host_name();
     rustls::pki_types::DnsName::try_from(name.as_str()).is_ok().then_some(name)
 }
 

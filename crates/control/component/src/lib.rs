@@ -1,7 +1,6 @@
 //! What the scheduler and the controllers share as programs of their own: flags, and the port of health and metrics.
 
 mod flags;
-mod process;
 mod server;
 
 pub use flags::{Common, PortError, parse};

@@ -175,7 +175,7 @@ impl Pages {
             .is_some_and(|query| query.split('&').any(|part| part.starts_with("verbose")));
         match path {
             "/metrics" => {
-                let page = [self.content.metrics(), crate::process::metrics().into_bytes()].concat();
+                let page = [self.content.metrics(), platform::metrics_text().into_bytes()].concat();
                 answer(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
             }
             "/configz" => match self.content.configuration() {

@@ -1,7 +1,6 @@
 //! Renders `/metrics`, with the names and meanings that etcd's dashboard and alerts expect.
 
 mod page;
-mod process;
 
 use std::{
     collections::BTreeMap,
@@ -33,8 +32,23 @@ pub(crate) fn render(internals: &Internals) -> String {
     network(&mut page, internals);
     grpc(&mut page, internals);
     backup(&mut page, internals);
-    process::write(&mut page);
+    process(&mut page);
     page.encode()
+}
+
+fn process(page: &mut Page) {
+    for metric in platform::metrics() {
+        if metric.is_counter() {
+            page.counter(metric.name, metric.help, metric.value);
+        } else {
+            page.gauge(metric.name, metric.help, metric.value);
+        }
+    }
+
+    if let Some(count) = platform::open_files() {
+        page.gauge("os_fd_used", "Open files.", count);
+    }
+    page.gauge("os_fd_limit", "Files that may be open.", platform::open_files_max());
 }
 
 fn backup(page: &mut Page, internals: &Internals) {

@@ -1,17 +1,10 @@
 //! Reports readiness to systemd, if the unit asks for it (`Type=notify`, as in etcd's units).
 
-use std::{
-    env,
-    ffi::OsStr,
-    io,
-    os::{
-        linux::net::SocketAddrExt as _,
-        unix::{
-            ffi::OsStrExt as _,
-            net::{SocketAddr, UnixDatagram},
-        },
-    },
-};
+use std::ffi::OsStr;
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::{env, io};
 
 /// Sends `READY=1` to the socket in `NOTIFY_SOCKET`. Does nothing if the variable is not set.
 pub(crate) fn ready() {
@@ -23,14 +16,15 @@ pub(crate) fn ready() {
 
 /// A name that begins with `@` is an abstract socket address.
 fn send(name: &OsStr) -> io::Result<()> {
-    let address = match name.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(name)?,
+    let address = match name.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(name)?,
     };
     UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 

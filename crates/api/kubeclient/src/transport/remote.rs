@@ -19,10 +19,10 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::sign::CertifiedKey;
 use tower::Service;
 
-use super::TransportError;
+use super::{Endpoint, TransportError};
 use super::connector::Connector;
 use super::identity::{Identity, RequestAuth};
-use super::tls::{Endpoint, EndpointError};
+use super::tls::{self, EndpointError};
 use crate::{Body, BoxError};
 
 /// A dead server is detected within the sum of both, also under an idle watch.
@@ -116,17 +116,17 @@ impl Remote {
     }
 
     pub(super) fn new(endpoint: Endpoint) -> Result<Remote, EndpointError> {
-        let servers = tls::parse_servers(endpoint)?;
+        let servers = tls::parse_servers(&endpoint)?;
         let connector = Connector {
-            tls: tls::client_config(endpoint, &servers)?,
-            server_name: tls::server_name(endpoint)?,
-            proxy: tls::proxy(endpoint)?,
+            tls: tls::client_config(&endpoint, &servers)?,
+            server_name: tls::server_name(&endpoint)?,
+            proxy: tls::proxy(&endpoint)?,
         };
         Ok(Remote {
             connections: Arc::new(Connections::new(connector)),
             preferred: Preferred { index: Arc::default(), servers: servers.len() },
             servers: servers.into(),
-            identity: tls::identity(endpoint)?,
+            identity: tls::identity(&endpoint)?,
         })
     }
 

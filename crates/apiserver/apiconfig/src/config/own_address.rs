@@ -1,7 +1,7 @@
 //! Determines the address of this machine for a server that listens on all addresses and has no advertised one.
 //!
 //! Like kube-apiserver, it uses an address of the interface with the default route. Source: apimachinery util/net
-//! `ChooseHostInterface`.
+//! `ChooseHostInterface`. macOS has no such files, so a server there advertises loopback.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
