@@ -3,7 +3,7 @@
 
 check    starts a fresh store and API server from a binary, sends the recorded requests in order, and fails
          unless exactly the answers differ that known-differences.json lists
-replay   the same against a fresh server that runs already (README.md says with which flags)
+replay   the same against a fresh server that runs already (../README.md says with which flags)
 record   sends the requests of a file to a server and writes a new file with its answers
 
 Only servers on loopback are asked. Values that differ between runs (uids, times, resource versions, allocated
