@@ -3,8 +3,12 @@
 //! Applying twice is applying once, and a value that a client set is never changed. The defaults of each kind are with
 //! its strategy (groups/). Not here: what depends on other objects (allocated addresses, admission), times, and names.
 
+mod compat;
+
 use serde_json::json;
 
+#[expect(deprecated)]
+pub use self::compat::stored_version;
 use crate::groups::core::pod;
 use crate::kinds::Resource;
 use crate::schema::Kind;
@@ -44,11 +48,6 @@ pub fn fresh_status(resource: &Resource, object: &Value) -> Value {
     let mut status = zero.filter(Value::is_object).unwrap_or_else(|| json!({}));
     resource.rules().initial_status(object, &mut status);
     status
-}
-
-/// The version in which a CustomResourceDefinition stores its objects.
-pub fn stored_version(definition: &Value) -> Value {
-    groups::apiextensions::storage_version(View::of(definition)).into()
 }
 
 /// `Guaranteed`, `Burstable` or `BestEffort`, from the CPU and memory of the pod itself or else of its containers.

@@ -5,6 +5,7 @@
 //! where Go always writes them, quantities and times are canonical. Texts of errors are upstream's.
 //! Not here: defaults, validation.
 
+mod compat;
 mod empty;
 mod mismatch;
 mod syntax;
@@ -20,6 +21,8 @@ pub use empty::RemovedFields;
 pub use typed::{Decoder, TypeError, prune, prune_changed, read_sent};
 pub(crate) use typed::{absent, is_omitted, is_zero, zero};
 
+#[expect(deprecated)]
+pub use self::compat::cannot_be_handled;
 use crate::{Object, Value};
 
 /// Deepest nesting of objects and lists that is read.
@@ -85,12 +88,6 @@ pub fn is_same(a: &Value, b: &Value) -> bool {
         }
         _ => a == b,
     }
-}
-
-/// The error text of a request body whose objects do not fit the kind, for a 400.
-/// `reason` is a [`TypeError`] or strict-decoding errors joined by [`strict`].
-pub fn cannot_be_handled(kind: &str, version: &str, reason: impl fmt::Display) -> String {
-    format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {reason}")
 }
 
 /// What Go says of a document that is not of the type that it reads.

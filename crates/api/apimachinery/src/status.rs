@@ -4,6 +4,7 @@
 //! Source: apimachinery `pkg/api/errors/errors.go`, `pkg/util/validation/field/errors.go`.
 //! Not here: which error a request deserves; HTTP headers such as `Retry-After` (read `Details::retry_after_s`).
 
+mod compat;
 mod field;
 mod wire;
 
@@ -246,16 +247,6 @@ impl Status {
             field: String::new(),
         });
         status
-    }
-
-    /// 500 with reason `ServerTimeout`: a transient failure, the client should try again.
-    pub fn server_timeout(resource: GroupResource<'_>, operation: &str, retry_after_s: u32) -> Status {
-        let message = format!(
-            "The {operation} operation against {resource} could not be completed at this time, please try again."
-        );
-        Status::failure(500, Reason::ServerTimeout, message)
-            .about(resource, operation)
-            .retry_after_s(retry_after_s)
     }
 
     /// 415; `accepted` is the list of media types that the endpoint takes.

@@ -5,8 +5,12 @@
 //! A function without gates has the rules of the default release. Not here: rules that need other objects
 //! (admission, registry), CEL (crates/api/cel).
 
+mod compat;
+
 use std::collections::HashSet;
 
+#[expect(deprecated)]
+pub use self::compat::{update_finalizers, update_resources};
 use crate::checks::metadata;
 pub use crate::checks::metadata::{common_metadata, field_manager};
 use crate::gates::{ALL_ON, Gates};
@@ -94,19 +98,9 @@ pub fn update_status(resource: &Resource, new: &Value, old: &Value) -> Vec<Field
     update_part(resource, Part::Status, new, old)
 }
 
-/// Validates a write to `pods/resize`.
-pub fn update_resources(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
-    update_part(resource, Part::Resize, new, old)
-}
-
 /// Validates a write to `pods/ephemeralcontainers`.
 pub fn update_ephemeral_containers(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
     update_part(resource, Part::EphemeralContainers, new, old)
-}
-
-/// Validates a write to `namespaces/finalize`.
-pub fn update_finalizers(resource: &Resource, new: &Value, old: &Value) -> Vec<FieldError> {
-    update_part(resource, Part::Finalize, new, old)
 }
 
 /// Warnings about a new object that is valid, such as `spec.hostAliases[1].ip: duplicate ip "a"`.

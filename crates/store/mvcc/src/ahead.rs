@@ -4,8 +4,10 @@
 //! in vain. Records in memory are left out. The number of examined keys is limited.
 //! Not here: reading.
 
+mod compat;
+
 use crate::command::{Command, CompareTarget, Op, Txn};
-use crate::events::{Event, EventBatch};
+use crate::events::Event;
 use crate::keys::{KeyRange, Revision};
 use crate::store::{Applying, Planning, Store};
 use bytes::Bytes;
@@ -74,11 +76,6 @@ impl Store {
     }
 
     /// The records that `previous` reads for these events.
-    pub fn records_replaced<'a>(&self, batches: impl Iterator<Item = &'a EventBatch>) -> Vec<Revision> {
-        self.records_replaced_by(batches.flat_map(|batch| &batch.events))
-    }
-
-    /// Like `records_replaced`, for a part of a revision.
     pub fn records_replaced_by<'a>(&self, events: impl Iterator<Item = &'a Event>) -> Vec<Revision> {
         let replaced = events.take(KEYS_MAX).filter_map(|event| self.space.replaced_by(event));
         replaced.filter(|revision| self.is_on_disk(*revision)).collect()

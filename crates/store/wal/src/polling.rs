@@ -1,6 +1,6 @@
 //! When a thread should poll instead of sleeping. Part of the crate's interface; the log's own thread always sleeps.
 
-use std::thread;
+mod compat;
 
 /// Most occasions between two attempts that fail.
 const SKIPS_MAX: u32 = 255;
@@ -17,11 +17,6 @@ pub struct PollBackoff {
 }
 
 impl PollBackoff {
-    /// `None` with one processor, or a quota of one: other threads need that time.
-    pub fn if_useful() -> Option<PollBackoff> {
-        thread::available_parallelism().is_ok_and(|count| count.get() > 1).then(PollBackoff::default)
-    }
-
     /// Counts an occasion. If this returns `true`, the caller makes an attempt and records its result.
     pub fn is_due(&mut self) -> bool {
         let is_due = self.skips == 0;

@@ -3,6 +3,8 @@
 //! A catalog is immutable: adding or removing a definition creates a new one with a higher generation. A request uses
 //! the same catalog until it ends.
 
+mod compat;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
@@ -49,14 +51,6 @@ impl Catalog {
     /// The default or the newest release.
     pub fn release(&self) -> Release {
         self.release
-    }
-
-    /// The built-in kinds and those of definitions. Definitions of built-in resources are ignored.
-    pub fn with_definitions<'a>(
-        generation: u64,
-        definitions: impl Iterator<Item = &'a Resources>,
-    ) -> Catalog {
-        Catalog::builtin().redefined(generation, definitions)
     }
 
     /// The same with the built-in kinds of this catalog's release.

@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# usage: exports.sh COMMIT   Fails if a program that uses the crates of that release may no longer compile.
+# exports-known.txt lists the findings that break none. Needs `.ci/install deep`.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+work=$PWD/target/exports
+old=$work/$(git rev-parse --short=7 "$1")
+
+# usage: describe SOURCE OUT   One pass for all crates: cargo-semver-checks would build the dependencies for each.
+describe() (
+  cd "$1"
+  mapfile -t packages < <(find crates -name Cargo.toml | awk -F/ '{print "--package=" $(NF - 1)}' | grep -v =histogram)
+  rm -rf "$work/build/doc" "$2"
+  RUSTC_BOOTSTRAP=1 RUSTFLAGS='' \
+    RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
+    cargo doc --quiet --locked --lib --no-deps "${packages[@]}" --target-dir "$work/build"
+  mv "$work/build/doc" "$2"
+)
+
+if [ ! -d "$old" ]; then
+  mkdir -p "$old-source"
+  git archive "$1" | tar -xm -C "$old-source"
+  # With the same profiles, both passes share the dependencies.
+  sed -i '/^\[profile/,$d' "$old-source/Cargo.toml"
+  sed -n '/^\[profile/,$p' Cargo.toml >>"$old-source/Cargo.toml"
+  describe "$old-source" "$old"
+fi
+describe . "$work/now"
+
+for baseline in "$old"/*.json; do
+  status=0
+  target/clients/bin/cargo-semver-checks semver-checks --release-type minor --color never \
+    --baseline-rustdoc "$baseline" --current-rustdoc "$work/now/${baseline##*/}" >"$work/said" 2>&1 || status=$?
+  [ "$status" = 0 ] || grep -q '^--- failure' "$work/said" || { cat "$work/said" >&2; exit 1; }
+  awk -v crate="$(basename "$baseline" .json)" '
+    /^--- / { lint = $2 == "failure" ? $3 : ""; listed = 0 }
+    listed && /^  [^ ]/ { sub(/,? (previously )?in (file )?[^ ]*$/, ""); print crate, lint, substr($0, 3) }
+    /^Failed in:/ { listed = lint != "" }' "$work/said"
+done | LC_ALL=C sort -u >"$work/found"
+diff <(grep -v '^#' tests/releases/exports-known.txt | LC_ALL=C sort) "$work/found"
