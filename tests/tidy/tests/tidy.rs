@@ -1,209 +1,18 @@
 //! Project rules that the compiler does not check: dependencies between crates, module documentation, lengths of files
 //! and comments, links in documents. Rules for other people's crates are in deny.toml.
 //!
-//! The rules apply to all files of the tree. `ARROWS` is the architecture that docs/architecture.md draws.
+//! The rules apply to all files of the tree.
 
 #![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
 
+#[path = "rules/crates.rs"]
+mod crates;
 #[path = "rules/imports.rs"]
 mod imports;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-use serde_json::Value;
-
-/// Each crate with the crates of this project that it may use. `*` stands for every crate in `crates/`.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("certificates", &[]),
-    ("supervise", &[]),
-    ("telemetry", &[]),
-    ("outbound", &["certificates"]),
-    ("wire", &["certificates", "supervise"]),
-    ("dns", &[]),
-    ("duration", &[]),
-    ("goflags", &["duration"]),
-    ("wal", &[]),
-    ("mvcc", &[]),
-    ("bolt", &[]),
-    ("yaml", &[]),
-    ("jwt", &[]),
-    ("apimachinery", &["duration", "yaml"]),
-    ("cel", &["apimachinery"]),
-    ("placement", &["apimachinery"]),
-    ("rehearsal", &["apimachinery"]),
-    ("replica", &["wal", "mvcc", "wire", "supervise"]),
-    ("backup", &["mvcc", "outbound", "replica", "supervise"]),
-    (
-        "store",
-        &[
-            "backup",
-            "replica",
-            "mvcc",
-            "wire",
-            "bolt",
-            "certificates",
-            "dns",
-            "duration",
-            "yaml",
-            "jwt",
-            "supervise",
-            "telemetry",
-        ],
-    ),
-    ("kubeclient", &["apimachinery", "certificates", "yaml", "supervise"]),
-    ("apiconfig", &["apimachinery", "certificates", "duration", "outbound"]),
-    ("apirequest", &["apimachinery"]),
-    (
-        "storage",
-        &[
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "outbound",
-            "rehearsal",
-            "supervise",
-            "telemetry",
-            "wire",
-        ],
-    ),
-    ("audit", &["apiconfig", "apimachinery", "apirequest", "outbound", "supervise"]),
-    (
-        "auth",
-        &[
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "audit",
-            "cel",
-            "certificates",
-            "jwt",
-            "outbound",
-            "storage",
-        ],
-    ),
-    ("flowcontrol", &["apiconfig", "apimachinery", "apirequest", "audit", "storage", "supervise"]),
-    (
-        "admission",
-        &["apiconfig", "apimachinery", "apirequest", "audit", "auth", "cel", "outbound", "storage"],
-    ),
-    (
-        "registry",
-        &[
-            "admission",
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "audit",
-            "auth",
-            "cel",
-            "storage",
-            "supervise",
-        ],
-    ),
-    ("proxy", &["apiconfig", "apimachinery", "apirequest", "auth", "outbound", "storage", "supervise"]),
-    (
-        "aggregation",
-        &[
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "auth",
-            "outbound",
-            "proxy",
-            "registry",
-            "rehearsal",
-            "storage",
-        ],
-    ),
-    ("openapi", &["apimachinery"]),
-    (
-        "poststart",
-        &[
-            "admission",
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "auth",
-            "cel",
-            "flowcontrol",
-            "registry",
-            "storage",
-            "wire",
-        ],
-    ),
-    (
-        "apiserver",
-        &[
-            "admission",
-            "aggregation",
-            "apiconfig",
-            "apimachinery",
-            "apirequest",
-            "audit",
-            "auth",
-            "certificates",
-            "flowcontrol",
-            "goflags",
-            "openapi",
-            "outbound",
-            "poststart",
-            "proxy",
-            "registry",
-            "storage",
-            "supervise",
-            "telemetry",
-            "wire",
-        ],
-    ),
-    ("component", &["apimachinery", "certificates", "goflags", "kubeclient", "supervise"]),
-    (
-        "scheduler",
-        &[
-            "apimachinery",
-            "component",
-            "duration",
-            "goflags",
-            "cel",
-            "kubeclient",
-            "placement",
-            "certificates",
-            "supervise",
-        ],
-    ),
-    ("reconciler", &["apimachinery", "kubeclient"]),
-    ("simulator", &["apimachinery", "kubeclient", "reconciler", "rehearsal"]),
-    (
-        "controllers",
-        &[
-            "apimachinery",
-            "certificates",
-            "component",
-            "duration",
-            "goflags",
-            "kubeclient",
-            "placement",
-            "reconciler",
-            "simulator",
-            "supervise",
-        ],
-    ),
-    ("ctl", &["wire", "bolt", "dns", "duration", "supervise"]),
-    ("statuspage", &["wire", "kubeclient", "scheduler", "supervise"]),
-    ("binnacle", &["*"]),
-];
-
-/// Crates that test suites and tools may use: they access the system through its protocols, as users do.
-const OUTSIDE: &[&str] = &["wire", "apimachinery", "kubeclient", "harness"];
-/// Test suites that also use internal crates.
-const INSIDE_TESTS: &[(&str, &[&str])] = &[
-    ("crash", &["wal", "mvcc", "replica"]),
-    ("simulation", &["wal", "mvcc", "replica", "store", "wire", "faults"]),
-    ("histories", &["wal", "replica", "store", "apiserver", "controllers", "scheduler"]),
-    ("fuzz", &["wal", "mvcc", "bolt", "replica", "store", "cel"]),
-];
 
 /// Longer files need an entry with a reason in `LONG_FILES`.
 const LINES_MAX: usize = 900;
@@ -253,40 +62,6 @@ fn report(problems: &[String]) {
 }
 
 #[test]
-fn crates_depend_only_along_the_arrows() {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let packages = metadata["packages"].as_array().unwrap();
-    let ours: BTreeSet<&str> = packages.iter().map(|package| package["name"].as_str().unwrap()).collect();
-    let mut problems = Vec::new();
-    for package in packages {
-        let name = package["name"].as_str().unwrap();
-        let inside = ARROWS.iter().find(|(from, _)| *from == name).map(|(_, to)| *to);
-        let test = INSIDE_TESTS.iter().find(|(from, _)| *from == name).map(|(_, to)| *to);
-        let in_crates = package["manifest_path"].as_str().unwrap().contains("/crates/");
-        if in_crates && inside.is_none() {
-            problems.push(format!("crates/{name} has no line in the list of arrows"));
-        }
-        for dependency in package["dependencies"].as_array().unwrap() {
-            let to = dependency["name"].as_str().unwrap();
-            let allowed = match (inside, test) {
-                (Some(list), _) => list.contains(&"*") || list.contains(&to),
-                (None, Some(list)) => list.contains(&to) || OUTSIDE.contains(&to),
-                (None, None) => OUTSIDE.contains(&to) || (name == "xtask" && to == "apimachinery"),
-            };
-            if ours.contains(to) && !allowed {
-                problems.push(format!("{name} -> {to} is not an arrow of the architecture"));
-            }
-        }
-    }
-    report(&problems);
-}
-
-#[test]
 fn only_the_simulation_and_the_crash_suite_ask_for_planted_bugs() {
     let mut problems = Vec::new();
     for path in tracked("Cargo.toml") {
@@ -319,17 +94,6 @@ fn planted_bugs_cannot_be_in_a_release_build() {
         }
     }
     report(&problems);
-}
-
-#[test]
-fn the_architecture_page_draws_every_arrow() {
-    let page = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
-    let missing: Vec<String> = ARROWS
-        .iter()
-        .filter(|(name, _)| !page.contains(&format!("`{name}`")) && !page.contains(&format!("{name} ")))
-        .map(|(name, _)| format!("docs/architecture.md does not mention the crate {name}"))
-        .collect();
-    report(&missing);
 }
 
 #[test]

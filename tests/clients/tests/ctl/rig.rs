@@ -1,11 +1,12 @@
 //! Starts one member, and several `ctl` commands at the same time.
 
 use std::fs::File;
-use std::io::Write as _;
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::io::Write;
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use harness::etcd::EtcdCluster;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Much longer than any successful step takes.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -22,7 +23,7 @@ pub(crate) struct Rig {
 pub(crate) struct Running {
     line: String,
     process: Child,
-    input: Option<ChildStdin>,
+    input: Option<Box<dyn Write>>,
     output: std::path::PathBuf,
 }
 
@@ -63,8 +64,13 @@ impl Rig {
 
     /// Starts a command in the background and collects its output.
     pub(crate) fn spawn(&mut self, line: &str) -> Running {
-        let command = self.command(line);
-        self.collect(line, command)
+        let (output, file) = self.output_file();
+        let mut command = self.command(line);
+        command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
+
+        let mut process = command.spawn().unwrap();
+        let input = Box::new(process.stdin.take().unwrap());
+        Running { line: line.to_owned(), process, input: Some(input), output }
     }
 
     /// Starts a shell on a new terminal. `$CTL` is the client in it.
@@ -75,20 +81,22 @@ impl Rig {
             .chain(client.get_args())
             .filter_map(|word| word.to_str())
             .collect();
-        let mut command = Command::new("script");
-        command.args(["--quiet", "--return", "--flush", "--command", shell, "/dev/null"]);
-        command.env("CTL", words.join(" ")).env("SHELL", "/bin/sh");
-        self.collect(shell, command)
+
+        let (mut screen, device) = pty_process::blocking::open().unwrap();
+        let keyboard = File::from(rustix::io::fcntl_dupfd_cloexec(&screen, 0).unwrap());
+        let command = pty_process::blocking::Command::new("/bin/sh").args(["-c", shell]);
+        let process = command.env("CTL", words.join(" ")).spawn(device).unwrap();
+
+        let (output, mut file) = self.output_file();
+        std::thread::spawn(move || std::io::copy(&mut screen, &mut file));
+        Running { line: shell.to_owned(), process, input: Some(Box::new(keyboard)), output }
     }
 
-    fn collect(&mut self, line: &str, mut command: Command) -> Running {
+    fn output_file(&mut self) -> (std::path::PathBuf, File) {
         self.started += 1;
-        let output = self.cluster.dir.path().join(format!("command-{}", self.started));
-        let file = File::create(&output).unwrap();
-        command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
-        let mut process = command.spawn().unwrap();
-        let input = process.stdin.take();
-        Running { line: line.to_owned(), process, input, output }
+        let path = self.cluster.dir.path().join(format!("command-{}", self.started));
+        let file = File::create(&path).unwrap();
+        (path, file)
     }
 
     fn wait_until_healthy(&self) {
@@ -157,8 +165,7 @@ impl Running {
 
     /// Asks the command to end, and waits for its end.
     pub(crate) fn end(&mut self) -> ExitStatus {
-        let asked = Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
-        assert!(asked.success());
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
         self.wait()
     }
 

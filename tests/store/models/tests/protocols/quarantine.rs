@@ -1,5 +1,5 @@
-//! Model of the rules in `crates/store/replica/src/quarantine.rs` on three members: no acknowledged entry is lost, and no
-//! term has two leaders, as long as at most one member at a time has lost data.
+//! Model of the rules in `crates/store/replica/src/quarantine.rs` on three members: no acknowledged entry is lost, and
+//! no term has two leaders, as long as at most one member at a time has lost data.
 //!
 //! A member consists of its log (the terms of its entries), its vote, its state as leader, and its quarantine. Votes
 //! and appends are delivered immediately. Of earlier messages only the leader's knowledge of the other members' logs

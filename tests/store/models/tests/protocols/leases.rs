@@ -1,5 +1,5 @@
-//! Model of the rules in `crates/store/replica/src/leases.rs`: no lease ends before the time last promised to its holder,
-//! regardless of leader changes (Z15).
+//! Model of the rules in `crates/store/replica/src/leases.rs`: no lease ends before the time last promised to its
+//! holder, regardless of leader changes (Z15).
 //!
 //! The model has one lease, one shared clock, and the log of the newest leader. A deposed leader continues to check
 //! its clock, and its proposals may still reach its successor's log. Not here: checkpoints, several leases, failing

@@ -1,6 +1,6 @@
-//! Model of `crates/store/replica/src/follower_commit.rs`: in a cluster of three, a follower commits entries that are on its
-//! own disk and, as the leader told it, on the leader's. It acknowledges them to its clients before the leader knows
-//! that they are committed.
+//! Model of `crates/store/replica/src/follower_commit.rs`: in a cluster of three, a follower commits entries that are
+//! on its own disk and, as the leader told it, on the leader's. It acknowledges them to its clients before the leader
+//! knows that they are committed.
 //!
 //! The members are the first leader, the follower, and a third one that may become the second leader. A log is the
 //! number of its entries, which are all of the first leader's term. Not here: who may confirm a read

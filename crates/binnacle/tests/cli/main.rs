@@ -1,11 +1,11 @@
 //! The built binary on a terminal: bad input gives one clear line and a non-zero exit status, never a panic.
 
-#[path = "cli/backup.rs"]
 mod backup;
-#[path = "cli/clusters.rs"]
 mod clusters;
-#[path = "cli/explain.rs"]
 mod explain;
+#[cfg(target_os = "linux")] // other systems have no 127.0.0.2
+mod machines;
+mod traces;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};

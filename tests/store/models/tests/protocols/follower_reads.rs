@@ -1,5 +1,5 @@
-//! Model of `index_for` in `crates/store/replica/src/read_index.rs`: in a cluster of three, a follower asks its leader for a
-//! read index and says whom it voted for last. The leader answers without asking the third member.
+//! Model of `index_for` in `crates/store/replica/src/read_index.rs`: in a cluster of three, a follower asks its leader
+//! for a read index and says whom it voted for last. The leader answers without asking the third member.
 //!
 //! The members are the first leader, the follower that reads, and a third one that may become the second leader. The
 //! acknowledged writes are a number. Not here: rounds with heartbeats (read_index.rs), waiting until the index is

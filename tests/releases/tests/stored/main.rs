@@ -1,0 +1,4 @@
+//! This build opens what each release has stored.
+
+mod opens;
+mod workloads;
