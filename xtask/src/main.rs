@@ -33,6 +33,8 @@ enum Chore {
     Descriptions(schema::descriptions::Arguments),
     /// Makes the packages: a Debian package, a tar archive, and a container image.
     Dist(dist::Arguments),
+    /// Writes the table of enumerated fields from Go's types.
+    Enums(schema::enums::Arguments),
     /// Writes the tables of figures in the READMEs from the results of runs.
     Figures(figures::Arguments),
     /// Writes the table of built-in types from the OpenAPI definitions, the protobuf sources and Go's types.
@@ -56,6 +58,7 @@ fn main() -> anyhow::Result<()> {
         Chore::Deep(arguments) => deep::run(&arguments),
         Chore::Descriptions(arguments) => schema::descriptions::run(&arguments),
         Chore::Dist(arguments) => dist::run(&arguments),
+        Chore::Enums(arguments) => schema::enums::run(&arguments),
         Chore::Figures(arguments) => figures::run(&arguments),
         Chore::Schema(arguments) => schema::run(&arguments),
         Chore::Soak(arguments) => soak::run(&arguments),

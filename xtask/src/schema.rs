@@ -6,6 +6,7 @@
 //! Kubernetes cannot lose fields silently.
 
 pub(crate) mod descriptions;
+pub(crate) mod enums;
 mod protobuf;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,9 @@
 //! Each type of the table becomes one struct for reading, one for writing, and a cursor for validation. All three have
 //! one method for each field.
 
+#[path = "build/enums.rs"]
+mod enums;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::{self, Write as _};
@@ -52,6 +55,7 @@ struct Field<'t> {
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=schema");
     let table = TABLES.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
+    let enumerations = fs::read_to_string("schema/enums.tbl")?;
     let mut code = String::new();
     let packages = parse(&table)?;
     for (package, types) in &packages {
@@ -70,6 +74,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         for (_, name, subset) in SUPERSETS.iter().filter(|row| row.0 == *package) {
             write_superset(&mut code, &packages, package, name, subset)?;
         }
+        enums::write(&mut code, &enumerations, &packages, package)?;
         writeln!(code, "}}")?;
     }
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("views.rs"), code)?)

@@ -1,13 +1,16 @@
 //! Amounts of resources by name (a `ResourceList`), and the total amounts of a pod.
 //!
 //! A sum keeps the notation of its first amount. An invalid quantity counts as zero, because validation refuses it.
-//! Source: k8s.io/component-helpers `resource/helpers.go`. Not here: whole numbers for scheduling (crates/control/scheduler).
+//! Source: k8s.io/component-helpers `resource/helpers.go`. Not here: whole numbers for scheduling
+//! (crates/control/scheduler).
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::Value;
 use crate::quantity::Quantity;
-use crate::views::corev1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
+use crate::views::corev1::{
+    Container, ContainerRestartPolicy, ContainerStatus, Pod, PodConditionType, PodSpec, ResourceRequirements,
+};
 use crate::views::{self, Map, View};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -138,8 +141,10 @@ pub fn of_pod(pod: &Value, side: Side) -> Amounts {
     let mut statuses: HashMap<&str, ContainerStatus<'_>> =
         statuses.map(|status| (status.name(), status)).collect();
     // Init containers that run to their end count as specified.
-    for container in
-        spec.init_containers().iter().filter(|container| container.restart_policy() != Some("Always"))
+    for container in spec
+        .init_containers()
+        .iter()
+        .filter(|container| container.restart_policy_enum() != ContainerRestartPolicy::Always)
     {
         statuses.remove(container.name());
     }
@@ -178,7 +183,11 @@ fn replace_by_own(spec: PodSpec<'_>, side: Side, total: &mut Amounts) {
 }
 
 fn is_resize_refused(pod: Pod<'_>) -> bool {
-    let pending = pod.status().conditions().iter().find(|condition| condition.type_() == "PodResizePending");
+    let pending = pod
+        .status()
+        .conditions()
+        .iter()
+        .find(|condition| condition.type_enum() == PodConditionType::PodResizePending);
     pending.is_some_and(|condition| condition.reason() == "Infeasible")
 }
 
@@ -190,7 +199,7 @@ fn aggregate(spec: PodSpec<'_>, of: impl Fn(Container<'_>) -> Amounts) -> Amount
     let (mut beside, mut start) = (Amounts::default(), Amounts::default());
     for container in spec.init_containers() {
         let amounts = of(container);
-        if container.restart_policy() == Some("Always") {
+        if container.restart_policy_enum() == ContainerRestartPolicy::Always {
             total.add(&amounts);
             beside.add(&amounts);
             start.raise_to(&beside);

@@ -2,7 +2,8 @@
 //!
 //! Invariants: of the metadata a webhook changes only labels and annotations; an answer that does not fit the question
 //! is an error, whatever it contains. Texts of errors are upstream's
-//! (apiextensions-apiserver pkg/apiserver/conversion/webhook_converter.go). Not here: the call (crates/apiserver/apiserver).
+//! (apiextensions-apiserver pkg/apiserver/conversion/webhook_converter.go). Not here: the call
+//! (crates/apiserver/apiserver).
 
 use serde_json::{Map, json};
 

@@ -1,6 +1,7 @@
 //! The feature gates that are off and the release that is served, for the rules that depend on them.
 //!
-//! Not here: the list of gates with their defaults (crates/apiserver/apiconfig), the fields that gates remove (crates/apiserver/registry).
+//! Not here: the list of gates with their defaults (crates/apiserver/apiconfig), the fields that gates remove
+//! (crates/apiserver/registry).
 
 use crate::version::Release;
 

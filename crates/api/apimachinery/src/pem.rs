@@ -29,4 +29,3 @@ pub(crate) fn blocks(pem: &str) -> impl Iterator<Item = Block<'_>> {
         Some(Block { label, has_headers: body.contains(':'), der: STANDARD.decode(data).ok()? })
     })
 }
-

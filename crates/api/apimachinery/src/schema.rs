@@ -1,8 +1,8 @@
 //! The table of built-in types: every field's JSON name, kind, merge rules, presence rules and protobuf tag.
 //!
-//! The text of the table is part of the program (docs/internals/formats.md, "Table of kinds"). Nothing is parsed until someone
-//! asks: the first use finds where each type starts, the first use of a type parses that type. A type that the table
-//! names can be parsed and every type that a field refers to exists; a test walks the whole table to keep it so.
+//! The text of the table is part of the program (docs/internals/formats.md, "Table of kinds"). Nothing is parsed until
+//! someone asks: the first use finds where each type starts, the first use of a type parses that type. A type that the
+//! table names can be parsed and every type that a field refers to exists; a test walks the whole table to keep it so.
 //! Not here: which types are served as resources (kinds.rs).
 
 mod table;

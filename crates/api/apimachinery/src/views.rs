@@ -16,6 +16,7 @@
 //! Invariants: reading never fails; `null`, an absent field and a value of another type all read as unset. A string,
 //! number or boolean is an `Option` exactly where Go has a pointer. Any other field is a view, also when it is unset:
 //! ask [`View::is_set`] or [`View::option`]. Only a write creates the objects on the way to a field.
+//! An enumerated field is also an enum: `status.phase_enum() == PodPhase::Running`; unset or unknown, it is `Unlisted`.
 //! Validation has a third kind of view, the cursor `PodAt`, which knows its path and reports errors (views/cursor.rs).
 //! Not here: the metadata of objects, which are read the same way for custom kinds (meta.rs).
 

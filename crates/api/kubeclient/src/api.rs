@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use apimachinery::url;
 use apimachinery::meta;
+use apimachinery::url;
 use apimachinery::views::ViewMut;
 use apimachinery::views::metav1::DeleteOptionsMut;
 use bytes::Bytes;
@@ -400,7 +400,7 @@ fn push_segment(path: &mut String, segment: &str, what: &str) -> Result<(), Erro
         return Err(Error::Request(format!("{segment:?} cannot be a {what}")));
     }
     static SEGMENT: url::AsciiSet = url::all_but(b"-._~!$&'()*+,;=:@");
-path.extend(url::escape(segment, &SEGMENT));
+    path.extend(url::escape(segment, &SEGMENT));
     Ok(())
 }
 

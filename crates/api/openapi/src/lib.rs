@@ -1,6 +1,7 @@
 //! The OpenAPI documents of a catalog of kinds, as pure functions.
 //!
-//! Not here: serving and caching them (crates/apiserver/apiserver), documents of other servers (crates/apiserver/aggregation).
+//! Not here: serving and caching them (crates/apiserver/apiserver), documents of other servers
+//! (crates/apiserver/aggregation).
 
 mod descriptions;
 mod paths;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use apimachinery::selector::{Operator, Requirement};
+use apimachinery::views::corev1::NodeSelectorOperator;
 use apimachinery::views::{View, corev1};
 
 /// The only field that `matchFields` can select by.
@@ -139,13 +140,13 @@ impl Term {
 }
 
 fn label_requirement(requirement: corev1::NodeSelectorRequirement<'_>) -> Option<Requirement> {
-    let operator = match requirement.operator() {
-        "In" => Operator::In,
-        "NotIn" => Operator::NotIn,
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        "Gt" => Operator::GreaterThan,
-        "Lt" => Operator::LessThan,
+    let operator = match requirement.operator_enum() {
+        NodeSelectorOperator::In => Operator::In,
+        NodeSelectorOperator::NotIn => Operator::NotIn,
+        NodeSelectorOperator::Exists => Operator::Exists,
+        NodeSelectorOperator::DoesNotExist => Operator::DoesNotExist,
+        NodeSelectorOperator::Gt => Operator::GreaterThan,
+        NodeSelectorOperator::Lt => Operator::LessThan,
         _ => return None,
     };
     Requirement::new(requirement.key(), operator, requirement.values().iter().map(str::to_owned).collect())
@@ -153,9 +154,9 @@ fn label_requirement(requirement: corev1::NodeSelectorRequirement<'_>) -> Option
 }
 
 fn field_requirement(requirement: corev1::NodeSelectorRequirement<'_>) -> Option<FieldRequirement> {
-    let equals = match requirement.operator() {
-        "In" => true,
-        "NotIn" => false,
+    let equals = match requirement.operator_enum() {
+        NodeSelectorOperator::In => true,
+        NodeSelectorOperator::NotIn => false,
         _ => return None,
     };
     let value = requirement.values().first().filter(|_| requirement.values().len() == 1)?;

@@ -2,8 +2,8 @@
 //!
 //! A policy applies through its bindings. The feed updates both, and they are indexed by resource, so a request without
 //! policies costs one look-up. Expressions are compiled at their first use, once per generation, and run like the rules
-//! of custom resources (crates/apiserver/registry). Policies never apply to policies and their bindings, to reviews, nor to the
-//! server's own writes. Source: apiserver `pkg/admission/plugin/policy`.
+//! of custom resources (crates/apiserver/registry). Policies never apply to policies and their bindings, to reviews,
+//! nor to the server's own writes. Source: apiserver `pkg/admission/plugin/policy`.
 //! Not here: the language (crates/api/cel).
 
 pub(crate) mod activation;
@@ -23,8 +23,8 @@ use std::sync::{Arc, OnceLock};
 use apimachinery::kinds::Resource;
 use apimachinery::views::View;
 use apimachinery::views::admissionregistrationv1::{
-    ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
-    ValidatingAdmissionPolicySpec,
+    FailurePolicyType, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
+    ValidatingAdmissionPolicyBindingSpec, ValidatingAdmissionPolicySpec,
 };
 use apimachinery::{Value, meta};
 use cel::policies::Variables;
@@ -180,7 +180,7 @@ impl<T: Compile> Policy<T> {
             name: name.to_owned(),
             object: object.clone(),
             constraints: Constraints::of_policy(spec.match_constraints()),
-            fails_closed: spec.failure_policy() != Some("Ignore"),
+            fails_closed: spec.failure_policy_enum() != FailurePolicyType::Ignore,
             bindings,
             compiled: compiled.clone(),
         }

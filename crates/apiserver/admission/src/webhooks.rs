@@ -18,7 +18,8 @@ use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use apimachinery::status::{Status, quote};
 use apimachinery::views::admissionregistrationv1::{
-    MutatingWebhook, MutatingWebhookConfiguration, WebhookClientConfig, WebhookClientConfigMut,
+    FailurePolicyType, MutatingWebhook, MutatingWebhookConfiguration, ReinvocationPolicyType,
+    SideEffectClass, WebhookClientConfig, WebhookClientConfigMut,
 };
 use apimachinery::views::{View, ViewMut};
 use cel::policies::Variables;
@@ -201,9 +202,12 @@ impl Webhook {
             client: address(webhook.client_config()),
             review_version: review::first_known_version(webhook.admission_review_versions()),
             timeout: Duration::from_secs(timeout_s.unwrap_or(TIMEOUT_S)),
-            fails_closed: webhook.failure_policy() != Some("Ignore"),
-            has_side_effects: !matches!(webhook.side_effects(), Some("None" | "NoneOnDryRun")),
-            reinvoke_if_needed: webhook.reinvocation_policy() == Some("IfNeeded"),
+            fails_closed: webhook.failure_policy_enum() != FailurePolicyType::Ignore,
+            has_side_effects: !matches!(
+                webhook.side_effects_enum(),
+                SideEffectClass::None | SideEffectClass::NoneOnDryRun
+            ),
+            reinvoke_if_needed: webhook.reinvocation_policy_enum() == ReinvocationPolicyType::IfNeeded,
             conditions: if conditions.is_empty() { Value::Null } else { conditions.json().clone() },
             compiled: OnceLock::new(),
         }

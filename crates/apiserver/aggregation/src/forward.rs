@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use apiconfig::Config;
 use apiconfig::reloading_file::ReloadingFile;
-use apimachinery::url;
 use apimachinery::kinds::Resource;
 use apimachinery::kinds::custom::has_condition;
 use apimachinery::status::Status;
+use apimachinery::url;
 use apimachinery::views::View;
 use apimachinery::views::apiregistrationv1::{APIService, APIServiceSpec};
 use apimachinery::{Value, kinds, meta};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use apimachinery::quantity::{Format, Quantity};
 use apimachinery::status::{GroupResource, Status};
 use apimachinery::views::View;
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{ContainerRestartPolicy, Pod, PodPhase};
 use apimachinery::{Value, meta, time};
 use apirequest::options::ListOptions;
 use apirequest::{Body, RequestInfo, now_s, response};
@@ -151,7 +151,7 @@ impl Meter<'_> {
     /// `None` unless the pod runs on a simulated node.
     fn of_containers<'p>(&mut self, object: &'p Value) -> Option<Vec<(&'p str, Usage)>> {
         let pod = Pod::of(object);
-        if pod.status().phase() != "Running"
+        if pod.status().phase_enum() != PodPhase::Running
             || !self.cacher.webhooks().simulated_nodes().has(pod.spec().node_name())
         {
             return None;
@@ -169,8 +169,10 @@ impl Meter<'_> {
             memory_bytes: amount(pods::MEMORY).map_or(IDLE.memory_bytes, Quantity::to_units),
         };
         let spec = pod.spec();
-        let sidecars =
-            spec.init_containers().iter().filter(|container| container.restart_policy() == Some("Always"));
+        let sidecars = spec
+            .init_containers()
+            .iter()
+            .filter(|container| container.restart_policy_enum() == ContainerRestartPolicy::Always);
         let running = spec.containers().iter().chain(sidecars);
         Some(running.map(|container| (container.name(), std::mem::take(&mut left))).collect())
     }

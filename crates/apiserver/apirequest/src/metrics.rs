@@ -4,7 +4,6 @@
 //! number of series is limited.
 //! Not here: the store's metrics.
 
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,8 @@
 //!
 //! Parsed once, before other code uses them. Rules and texts are upstream's (apimachinery
 //! `pkg/apis/meta/internalversion/validation`, `pkg/apis/meta/v1/validation`).
-//! Not here: evaluating selectors (apimachinery), the effect of the options (crates/apiserver/apiserver, crates/apiserver/registry).
+//! Not here: evaluating selectors (apimachinery), the effect of the options (crates/apiserver/apiserver,
+//! crates/apiserver/registry).
 
 use apimachinery::status::{FieldError, GroupKind, Path, Status, quote};
 use apimachinery::views::{View, metav1};

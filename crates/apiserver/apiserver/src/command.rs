@@ -118,6 +118,7 @@ fn export_traces(flags: &mut Flags) -> Result<Option<telemetry::Exporter>, RunEr
 
 /// Builder of a runtime with several threads.
 pub fn runtime() -> tokio::runtime::Builder {
+    #[cfg_attr(not(tokio_unstable), expect(unused_mut))]
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     // Saves CPU: a connection's task runs once for all responses that it can send, and not after each of them. Programs
     // from `cargo install` are built without the flag.

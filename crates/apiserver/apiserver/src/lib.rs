@@ -1,8 +1,8 @@
 //! The Kubernetes API server, on top of a store with the etcd v3 protocol: the handler chain, the endpoints, the flags.
 //!
 //! `chain.rs` processes each request, step by step; each step is a crate below this one.
-//! Invariants: no endpoint runs without an `Authorized`, which only crates/apiserver/auth creates. The body is read only after
-//! that. Not here: the store, the rules of the kinds (`apimachinery`), scheduling, controllers.
+//! Invariants: no endpoint runs without an `Authorized`, which only crates/apiserver/auth creates. The body is read
+//! only after that. Not here: the store, the rules of the kinds (`apimachinery`), scheduling, controllers.
 
 // Starting.
 pub mod command;

@@ -1,8 +1,8 @@
 //! TLS settings of the listener: versions 1.2 and 1.3, HTTP/2 and HTTP/1.1, optional client certificates.
 //!
 //! Invariant: the handshake only proves that the client owns its certificate's key. The authenticator checks who signed
-//! the certificate (`crates/apiserver/auth`), so that an unknown certificate gets an audited 401 instead of a failed handshake,
-//! as in kube-apiserver. A renewed key pair is loaded without a restart.
+//! the certificate (`crates/apiserver/auth`), so that an unknown certificate gets an audited 401 instead of a failed
+//! handshake, as in kube-apiserver. A renewed key pair is loaded without a restart.
 //! Not here: reading the connection (`server.rs`).
 
 mod server_names;

@@ -5,7 +5,10 @@
 //! Not here: the levels.
 
 use apimachinery::Value;
-use apimachinery::views::flowcontrolv1::{self, FlowSchema, PriorityLevelConfiguration, ResourcePolicyRule};
+use apimachinery::views::flowcontrolv1::{
+    self, FlowDistinguisherMethodType, FlowSchema, LimitResponseType, PriorityLevelConfiguration,
+    PriorityLevelEnablement, ResourcePolicyRule, SubjectKind,
+};
 use apimachinery::views::{List, View};
 use apirequest::{RequestInfo, User, user};
 use sha2::{Digest, Sha256};
@@ -87,9 +90,9 @@ impl Schema {
             uid: schema.metadata().uid().to_owned(),
             level: spec.priority_level_configuration().name().to_owned(),
             precedence: or_default(spec.matching_precedence(), PRECEDENCE_DEFAULT),
-            distinguisher: match spec.distinguisher_method().type_() {
-                "ByUser" => Distinguisher::User,
-                "ByNamespace" => Distinguisher::Namespace,
+            distinguisher: match spec.distinguisher_method().type_enum() {
+                FlowDistinguisherMethodType::ByUser => Distinguisher::User,
+                FlowDistinguisherMethodType::ByNamespace => Distinguisher::Namespace,
                 _ => Distinguisher::Nothing,
             },
             rules: rules.collect(),
@@ -134,10 +137,10 @@ impl Rule {
 impl Subject {
     fn read(subject: flowcontrolv1::Subject<'_>) -> Option<Subject> {
         let account = subject.service_account();
-        Some(match subject.kind() {
-            "User" => Subject::User(subject.user().name().to_owned()),
-            "Group" => Subject::Group(subject.group().name().to_owned()),
-            "ServiceAccount" => Subject::ServiceAccount {
+        Some(match subject.kind_enum() {
+            SubjectKind::User => Subject::User(subject.user().name().to_owned()),
+            SubjectKind::Group => Subject::Group(subject.group().name().to_owned()),
+            SubjectKind::ServiceAccount => Subject::ServiceAccount {
                 namespace: account.namespace().to_owned(),
                 name: account.name().to_owned(),
             },
@@ -201,14 +204,14 @@ impl LevelSpec {
     pub(crate) fn read(object: &Value) -> Option<LevelSpec> {
         let level = PriorityLevelConfiguration::of(object);
         let (exempt, limited) = (level.spec().exempt(), level.spec().limited());
-        let (queuing, shares, lendable_percent, borrowing_percent) = match level.spec().type_() {
-            "Exempt" => (
+        let (queuing, shares, lendable_percent, borrowing_percent) = match level.spec().type_enum() {
+            PriorityLevelEnablement::Exempt => (
                 Queuing::Exempt,
                 exempt.nominal_concurrency_shares().unwrap_or(0),
                 exempt.lendable_percent(),
                 None,
             ),
-            "Limited" => (
+            PriorityLevelEnablement::Limited => (
                 queuing(limited.limit_response())?,
                 limited.nominal_concurrency_shares().unwrap_or(30),
                 limited.lendable_percent(),
@@ -227,7 +230,7 @@ impl LevelSpec {
 }
 
 fn queuing(response: flowcontrolv1::LimitResponse<'_>) -> Option<Queuing> {
-    if response.type_() != "Queue" {
+    if response.type_enum() != LimitResponseType::Queue {
         return Some(Queuing::Reject);
     }
     let (queuing, size) =

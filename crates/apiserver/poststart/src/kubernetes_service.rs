@@ -14,7 +14,7 @@ use apimachinery::cidr::{Family, Range, ServiceRanges};
 use apimachinery::kinds::{self, Resource};
 use apimachinery::status::Status;
 use apimachinery::views::corev1::{
-    EndpointSubset, EndpointSubsetMut, Endpoints, EndpointsMut, Service, ServiceMut,
+    EndpointSubset, EndpointSubsetMut, Endpoints, EndpointsMut, Service, ServiceMut, ServiceType,
 };
 use apimachinery::views::discoveryv1::{Endpoint, EndpointSlice, EndpointSliceMut};
 use apimachinery::views::networkingv1::{ServiceCIDR, ServiceCIDRMut};
@@ -196,8 +196,11 @@ async fn ensure_without(registry: &Registry, own: IpAddr, is_gone: IsGone<'_>) -
 /// The service of type NodePort with this port, or without one of type ClusterIP; `None` if it is so already.
 fn with_node_port(service: &Value, node_port: Option<u16>) -> Option<Value> {
     let spec = Service::of(service).spec();
-    let current =
-        spec.ports().first().filter(|_| spec.type_() == "NodePort").map_or(0, |port| port.node_port());
+    let current = spec
+        .ports()
+        .first()
+        .filter(|_| spec.type_enum() == ServiceType::NodePort)
+        .map_or(0, |port| port.node_port());
     let wanted = node_port.map_or(0, i64::from);
     if current == wanted {
         return None;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::views::corev1::ServiceType;
 use apimachinery::views::discoveryv1::{Endpoint, EndpointSlice};
 use apimachinery::views::{View, corev1};
 use apimachinery::{Value, kinds, meta};
@@ -62,7 +63,7 @@ fn resolve<'a>(cache: &WatchCache, service: &'a Service) -> Result<(String, u16)
     let (namespace, name, port) = (service.namespace.as_str(), service.name.as_str(), service.port);
     let object = find(cache, namespace, name).ok_or(ResolveError::NotFound { name })?;
     let spec = corev1::Service::of(object.value()).spec();
-    if spec.type_() == "ExternalName" {
+    if spec.type_enum() == ServiceType::ExternalName {
         return Ok((spec.external_name().to_owned(), port));
     }
     let port_name = port_name(&object, port).ok_or(ResolveError::NoPort { name, port })?;
@@ -84,7 +85,7 @@ fn resolve<'a>(cache: &WatchCache, service: &'a Service) -> Result<(String, u16)
 
 pub fn backing(cache: &WatchCache, Service { namespace, name, .. }: &Service) -> Backing {
     let Some(service) = find(cache, namespace, name) else { return Backing::NoService };
-    if corev1::Service::of(service.value()).spec().type_() == "ExternalName" {
+    if corev1::Service::of(service.value()).spec().type_enum() == ServiceType::ExternalName {
         return Backing::Real;
     }
     let mut backing = Backing::NoEndpoints;

@@ -18,4 +18,3 @@ pub fn system_authorities() -> Option<Vec<u8>> {
     }
     SYSTEM_AUTHORITIES.iter().find_map(|path| std::fs::read(path).ok())
 }
-

@@ -58,4 +58,3 @@ pub struct ExecVariable {
     pub name: String,
     pub value: String,
 }
-

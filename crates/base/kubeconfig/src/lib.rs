@@ -193,11 +193,12 @@ impl KubeConfig {
     pub fn parse(bytes: &[u8], path: &Path) -> Result<KubeConfig, KubeConfigError> {
         let wrong = |reason: String| KubeConfigError::Syntax { path: path.to_owned(), reason };
         let (tree, _) = yaml::decode(bytes).map_err(|error| wrong(error.to_string()))?;
-        let config = KubeConfig::from_tree(tree, path.parent().unwrap_or(Path::new(""))).map_err(|error| {
-            let quotes =
-                if error.to_string().ends_with("expected a string") { "; put it in quotes" } else { "" };
-            wrong(format!("{error}{quotes}"))
-        })?;
+        let config =
+            KubeConfig::from_tree(tree, path.parent().unwrap_or(Path::new(""))).map_err(|error| {
+                let quotes =
+                    if error.to_string().ends_with("expected a string") { "; put it in quotes" } else { "" };
+                wrong(format!("{error}{quotes}"))
+            })?;
         if config.kind != "Config" {
             return Err(wrong(format!("kind is {:?}, expected \"Config\"", config.kind)));
         }

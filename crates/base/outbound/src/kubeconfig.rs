@@ -53,10 +53,14 @@ fn find<'a, T>(list: &'a [Named<T>], what: &str, name: &str) -> Result<&'a T, Co
 }
 
 /// Data in base64 takes precedence over a file.
-fn bytes(what: &'static str, data: &Option<String>, file: &Option<String>) -> Result<Option<Vec<u8>>, ConfigError> {
+fn bytes(
+    what: &'static str,
+    data: &Option<String>,
+    file: &Option<String>,
+) -> Result<Option<Vec<u8>>, ConfigError> {
     match data {
         Some(data) => STANDARD.decode(data).map(Some).map_err(|_| ConfigError::Base64 { what }),
-        None => file.as_ref().map(|file| tls::read(Path::new(file))).transpose(),
+        None => file.as_ref().map(|file| tls::read(&file.into())).transpose(),
     }
 }
 
@@ -79,7 +83,9 @@ fn authorization(user: &Credentials) -> Authorization {
     match (&user.token_file, &user.token, &user.username) {
         (Some(path), ..) => Authorization::BearerFile(path.into()),
         (_, Some(token), _) => Authorization::Bearer(token.clone()),
-        (.., Some(name)) => Authorization::Basic { user: name.clone(), password: user.password.clone().unwrap_or_default() },
+        (.., Some(name)) => {
+            Authorization::Basic { user: name.clone(), password: user.password.clone().unwrap_or_default() }
+        }
         _ => Authorization::None,
     }
 }

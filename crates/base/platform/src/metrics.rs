@@ -25,10 +25,18 @@ pub fn metrics() -> Vec<Metric> {
 
     let all = [
         ("process_cpu_seconds_total", "Processor time.", Some(used_s)),
-        ("process_start_time_seconds", "Start of the process, in seconds since 1970.", system::start_time_s()),
+        (
+            "process_start_time_seconds",
+            "Start of the process, in seconds since 1970.",
+            system::start_time_s(),
+        ),
         ("process_resident_memory_bytes", "Resident memory.", resident),
         ("process_virtual_memory_bytes", "Virtual memory.", mapped),
-        ("process_virtual_memory_max_bytes", "Virtual memory that may be used.", Some(limit(Resource::As) as f64)),
+        (
+            "process_virtual_memory_max_bytes",
+            "Virtual memory that may be used.",
+            Some(limit(Resource::As) as f64),
+        ),
         ("process_open_fds", "Open files.", open_files().map(|count| count as f64)),
         ("process_max_fds", "Files that may be open.", Some(open_files_max() as f64)),
         ("process_network_receive_bytes_total", "Bytes received in this network namespace.", received),

@@ -2,11 +2,11 @@
 //!
 //! In a terminal it fills the screen until `q`, Ctrl-C or a signal, and leaves the terminal as it was. Elsewhere, and
 //! with `--once`, it prints everything once as plain text. Not here: what is kept of the objects (cluster.rs), the
-//! lines (draw.rs), the terminal's modes (terminal.rs).
+//! lines (draw.rs), the terminal's modes (screen.rs).
 
 mod cluster;
 mod draw;
-mod terminal;
+mod screen;
 
 use std::io::IsTerminal as _;
 use std::pin::pin;
@@ -16,9 +16,10 @@ use anyhow::{Context as _, Result};
 use cluster::{Cluster, Kind};
 use http::Method;
 use kubeclient::{Client, Informer, InformerEvent, InformerOptions, ListOptions, Transport};
+use screen::{Key, Screen};
 use serde_json::Value;
 use statuspage::{MEMBERS_PATH, Members};
-use terminal::{Key, Screen, say};
+use terminal::say;
 use tokio::time::{interval, timeout};
 use tracing::Level;
 
@@ -114,8 +115,8 @@ async fn live(
     stop: &mut signals::Stop,
 ) -> Result<()> {
     let screen = Screen::open()?;
-    let (mut keys, _reading) = terminal::keys();
-    let mut resized = terminal::resized()?;
+    let (mut keys, _reading) = screen::keys();
+    let mut resized = screen::resized()?;
     let mut frames = interval(FRAME);
     let mut asking = pin!(ask(&client, members.as_ref()));
     let mut scrolled: usize = 0;

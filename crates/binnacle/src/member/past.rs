@@ -12,7 +12,7 @@ use apiserver::{KeyChange, KeyChanges, KeyHistory, Keys};
 use backup::{Change, Files, History, Key, Moment, Query, Settings, Target};
 use durable::write_atomically;
 use futures_util::future::BoxFuture;
-use machines::folder::{self, Folder};
+use machines::folder::Folder;
 use pki::Pki;
 use serde_json::{Map, Value};
 

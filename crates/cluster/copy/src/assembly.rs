@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use apimachinery::cidr::{self, Family, Range, ServiceRanges};
 use apimachinery::kinds::Catalog;
 use apimachinery::views::View;
-use apimachinery::views::apiextensionsv1::CustomResourceDefinition;
+use apimachinery::views::apiextensionsv1::{CustomResourceDefinition, ResourceScope};
 use apimachinery::views::networkingv1::ServiceCIDR;
 use apimachinery::{Value, meta};
 use registry::strategy::addresses::ip_address;
@@ -115,7 +115,10 @@ impl Assembly {
         let mut definitions = BTreeMap::new();
         for value in self.of(ResourceId { group: crd::GROUP, plural: crd::PLURAL }).map(Object::value) {
             let spec = CustomResourceDefinition::of(&value).spec();
-            let place = (format!("{}/{}", spec.group(), spec.names().plural()), spec.scope() == "Namespaced");
+            let place = (
+                format!("{}/{}", spec.group(), spec.names().plural()),
+                spec.scope_enum() == ResourceScope::Namespaced,
+            );
             definitions.insert((spec.group().to_owned(), spec.names().kind().to_owned()), place);
         }
         let mut undefined = Vec::new();

@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use apimachinery::kinds::{self, Catalog, Resource};
 use apimachinery::views::apiregistrationv1::APIService;
 use apimachinery::views::appsv1::StatefulSet;
-use apimachinery::views::corev1::{Namespace, NamespaceMut, Node, Pod, Secret, SecretMut, Service};
+use apimachinery::views::corev1::{
+    ConditionStatus, Namespace, NamespaceMut, Node, NodeConditionType, Pod, Secret, SecretMut, Service,
+};
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, defaults, meta, names, time};
 use registry::strategy::addresses::held_addresses;
@@ -199,8 +201,10 @@ fn adapt(resource: &Resource, value: &mut Value, needs: &mut Vec<Need>) {
     match ResourceId::of(resource) {
         ids::NODES => {
             let conditions = Node::of(value).status().conditions();
-            if conditions.iter().any(|condition| condition.type_() == "Ready" && condition.status() != "True")
-            {
+            if conditions.iter().any(|condition| {
+                condition.type_enum() == NodeConditionType::Ready
+                    && condition.status_enum() != ConditionStatus::True
+            }) {
                 meta::of_mut(value).set_annotation(FAILED, "true");
             }
             meta::of_mut(value).set_annotation(SIMULATED, "true");

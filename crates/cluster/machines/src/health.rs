@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use apimachinery::meta;
 use apimachinery::views::View as _;
 use apimachinery::views::admissionregistrationv1::{ValidatingWebhook, ValidatingWebhookConfiguration};
-use apimachinery::views::corev1::Service;
+use apimachinery::views::corev1::{Service, ServiceType};
 use apimachinery::views::discoveryv1::EndpointSlice;
 use apiserver::ApiServer;
 use futures_util::future::join_all;
@@ -207,7 +207,7 @@ async fn reach(client: &Client, webhook: ValidatingWebhook<'_>) -> Result<()> {
 async fn endpoint(client: &Client, namespace: &str, name: &str, port: i64) -> Result<(String, u16)> {
     let service = client.api("", "v1", "services").namespace(namespace).get(name).await?;
     let spec = Service::of(&service).spec();
-    if spec.type_() == "ExternalName" {
+    if spec.type_enum() == ServiceType::ExternalName {
         return Ok((spec.external_name().to_owned(), port.try_into()?));
     }
     let named = spec.ports().iter().find(|known| known.port() == port);

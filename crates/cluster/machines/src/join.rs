@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::{Method, Uri};
 use kubeclient::{Client, Endpoint, Transport};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -22,7 +20,7 @@ use tracing::warn;
 use super::JOIN_PATH;
 use super::agreed::Agreed;
 use super::token::JoinToken;
-use crate::folder::{self, Folder};
+use crate::folder::Folder;
 
 pub const FILE: &str = "joined.json";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::agreed::Agreed;
 use super::roster::{Freshness, Roster};
-use crate::folder::{self, Folder};
+use crate::folder::Folder;
 
 pub const FILE: &str = "cluster.json";
 const KEY: &str = "/binnacle/cluster";

@@ -1,9 +1,9 @@
 //! What `undelete` knows about single kinds: which stay deleted, their order, and what ties them to their former life.
 
-use apimachinery::views::batchv1::{Job, JobMut};
+use apimachinery::views::batchv1::{Job, JobConditionType, JobMut};
 use apimachinery::views::corev1::{
-    Endpoints, PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut, Pod, PodMut, Secret, SecretMut,
-    Service, ServiceMut,
+    ConditionStatus, Endpoints, PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut,
+    PersistentVolumeReclaimPolicy, Pod, PodMut, PodPhase, Secret, SecretMut, Service, ServiceMut,
 };
 use apimachinery::views::{View as _, ViewMut as _};
 use apimachinery::{kinds, meta};
@@ -54,7 +54,8 @@ pub(super) fn why_not(Former { resource, object, .. }: &Former<'_>) -> Option<&'
     match name(resource) {
         ("", "pods") | ("discovery.k8s.io", "endpointslices") if has_controller => Some(MADE_ANEW),
         ("", "pods") => {
-            matches!(Pod::of(object).status().phase(), "Succeeded" | "Failed").then_some(FINISHED)
+            matches!(Pod::of(object).status().phase_enum(), PodPhase::Succeeded | PodPhase::Failed)
+                .then_some(FINISHED)
         }
         ("", "endpoints") => {
             Endpoints::of(object).metadata().label("endpoints.kubernetes.io/managed-by").map(|_| MADE_ANEW)
@@ -62,7 +63,10 @@ pub(super) fn why_not(Former { resource, object, .. }: &Former<'_>) -> Option<&'
         ("batch", "jobs") => {
             let mut conditions = Job::of(object).status().conditions().iter();
             conditions
-                .any(|it| matches!(it.type_(), "Complete" | "Failed") && it.status() == "True")
+                .any(|it| {
+                    matches!(it.type_enum(), JobConditionType::Complete | JobConditionType::Failed)
+                        && it.status_enum() == ConditionStatus::True
+                })
                 .then_some(FINISHED)
         }
         ("scheduling.binnacle.dev", "decisions") => Some("the scheduler decides anew"),
@@ -120,7 +124,9 @@ pub(super) async fn reattach(
         let claim = spec.claim_ref();
         if claim.uid() == former.meta().uid() {
             // Otherwise its provisioner may be deleting the data already.
-            if spec.persistent_volume_reclaim_policy() != "Retain" || own.deletion_timestamp().is_some() {
+            if spec.persistent_volume_reclaim_policy_enum() != PersistentVolumeReclaimPolicy::Retain
+                || own.deletion_timestamp().is_some()
+            {
                 return Ok(format!("it waits for its volume {volume}, which is not retained"));
             }
             if !is_dry_run {

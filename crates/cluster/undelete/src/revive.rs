@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use apimachinery::meta;
 use apimachinery::views::View as _;
-use apimachinery::views::metav1::ManagedFieldsEntry;
+use apimachinery::views::metav1::{ManagedFieldsEntry, ManagedFieldsOperationType};
 use http::Method;
 use kubeclient::{Api, Error, Patch};
 use serde_json::{Value, json};
@@ -127,7 +127,9 @@ impl Reviver<'_> {
     /// A creation makes its client the manager of all fields, which would be a conflict for the next apply.
     async fn relate(&self, former: &Former<'_>, owners: &[meta::OwnerReference<'_>]) -> Result<(), Error> {
         let managers = former.meta().managed_fields();
-        let was_applied = managers.iter().any(|entry| ManagedFieldsEntry::of(entry).operation() == "Apply");
+        let was_applied = managers
+            .iter()
+            .any(|entry| ManagedFieldsEntry::of(entry).operation_enum() == ManagedFieldsOperationType::Apply);
         if self.is_dry_run || owners.is_empty() && !was_applied {
             return Ok(());
         }

@@ -5,7 +5,8 @@
 //! controller and the autoscaler, plan a closure that sends its own requests (`Action::live`).
 //! Invariants: only the holder of the Lease acts, and none while a kube-controller-manager holds its own. The process
 //! can be killed at any time, because plans are based on the API server's state, not on memory.
-//! Not here: the engine (crates/control/reconciler), simulated nodes (crates/control/simulator), scheduling (crates/control/scheduler).
+//! Not here: the engine (crates/control/reconciler), simulated nodes (crates/control/simulator), scheduling
+//! (crates/control/scheduler).
 
 // Starting and selecting the controllers.
 pub mod command;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use apimachinery::groups::apps::daemon_set::TEMPLATE_GENERATION;
 use apimachinery::schema::Schema;
 use apimachinery::views::appsv1::ReplicaSet;
-use apimachinery::views::corev1::{Node, Pod};
+use apimachinery::views::corev1::{Node, Pod, TaintEffect};
 use apimachinery::{Value, defaults, kinds, meta};
 use kubeclient::ObjectText;
 use reconciler::prelude::*;
@@ -290,8 +290,11 @@ impl TestCluster {
             let selector = placement::NodeSelector::of_pod(pod.spec());
             let tainted = |node: &Node<'_>| {
                 let tolerations = pod.spec().tolerations();
-                let mut taints =
-                    node.spec().taints().iter().filter(|taint| taint.effect() != "PreferNoSchedule");
+                let mut taints = node
+                    .spec()
+                    .taints()
+                    .iter()
+                    .filter(|taint| taint.effect_enum() != TaintEffect::PreferNoSchedule);
                 taints.any(|taint| {
                     !tolerations.iter().any(|toleration| placement::tolerates(toleration, taint))
                 })

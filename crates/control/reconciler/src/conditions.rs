@@ -3,7 +3,7 @@
 //! Invariant: `lastTransitionTime` changes only with the condition's status.
 
 use apimachinery::Value;
-use apimachinery::views::metav1::{Condition, ConditionMut};
+use apimachinery::views::metav1::{Condition, ConditionMut, ConditionStatus};
 use apimachinery::views::{
     List, View, ViewMut, appsv1, autoscalingv2, batchv1, certificatesv1, corev1, metav1, networkingv1,
     policyv1, resourcev1, storagemigrationv1,
@@ -23,7 +23,8 @@ pub trait HasConditions<'a>: Copy {
     }
 
     fn is_true(self, type_: &str) -> bool {
-        self.condition(type_).is_some_and(|condition| Condition::of(condition.json()).status() == "True")
+        self.condition(type_)
+            .is_some_and(|condition| Condition::of(condition.json()).status_enum() == ConditionStatus::True)
     }
 
     /// A copy to change with [`set`] and [`remove`].

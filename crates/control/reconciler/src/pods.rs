@@ -1,7 +1,7 @@
 //! The state of a pod, as controllers ask for it.
 
 use apimachinery::views::View;
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{Pod, PodPhase};
 
 use crate::conditions::HasConditions;
 use crate::object::Object;
@@ -36,7 +36,7 @@ pub trait PodExt<'a>: Copy {
 
 impl PodState for Pod<'_> {
     fn is_finished(self) -> bool {
-        matches!(self.status().phase(), "Succeeded" | "Failed")
+        matches!(self.status().phase_enum(), PodPhase::Succeeded | PodPhase::Failed)
     }
 
     fn is_active(self) -> bool {

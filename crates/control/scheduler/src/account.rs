@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::views::corev1::PodConditionType;
 use apimachinery::views::{List, View, ViewMut, binnaclev1alpha1, corev1};
 use apimachinery::{Value, meta};
 use kubeclient::{Client, Error};
@@ -131,7 +132,11 @@ fn held(pod: &Pod, state: &Snapshot, cluster: &Cluster) -> Vec<String> {
         return vec![format!("room is kept for the pod on {}, it waits for {awaited}", node.name)];
     }
     let tried = |pod: &Pod| {
-        pod.view().status().conditions().iter().any(|condition| condition.type_() == "PodScheduled")
+        pod.view()
+            .status()
+            .conditions()
+            .iter()
+            .any(|condition| condition.type_enum() == PodConditionType::PodScheduled)
     };
     let order = |pod: &Pod| (-pod.priority, meta::of(&pod.object).creation_timestamp().to_owned());
     let first = state.pending().filter(|other| {

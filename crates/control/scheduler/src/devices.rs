@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use apimachinery::version::Release;
+use apimachinery::views::metav1::ConditionStatus;
 use apimachinery::views::{View, ViewMut, corev1, resourcev1};
 use apimachinery::{Value, meta};
 use placement::{NodeSelector, Taint};
@@ -208,10 +209,9 @@ fn preparation(claim: resourcev1::ResourceClaim<'_>) -> Progress<DeviceBindingEr
             status.devices().iter().find(|device| (device.driver(), device.pool(), device.device()) == id);
         let Some(device) = device else { return Progress::Waiting };
         let if_true = |name: &str| {
-            device
-                .conditions()
-                .iter()
-                .find(|condition| condition.type_() == name && condition.status() == "True")
+            device.conditions().iter().find(|condition| {
+                condition.type_() == name && condition.status_enum() == ConditionStatus::True
+            })
         };
         if let Some(failed) = result.binding_failure_conditions().iter().find_map(if_true) {
             return Progress::Failed(DeviceBindingError {

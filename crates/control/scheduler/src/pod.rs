@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use apimachinery::Value;
 use apimachinery::version::Release;
+use apimachinery::views::corev1::{PodPhase, PreemptionPolicy};
 use apimachinery::views::{View, corev1};
 use kubeclient::ObjectText;
 use placement::{NodeSelector, PreferredTerm, Taint, Toleration};
@@ -87,9 +88,9 @@ impl Pod {
             nominated_node: status.nominated_node_name().to_owned(),
             scheduler_name: or_default(spec.scheduler_name(), "default-scheduler"),
             priority: spec.priority().unwrap_or(0),
-            preempts: spec.preemption_policy() != Some("Never"),
+            preempts: spec.preemption_policy_enum() != PreemptionPolicy::Never,
             started_s: status.start_time().unix_s().unwrap_or(i64::MAX),
-            terminal: matches!(status.phase(), "Succeeded" | "Failed"),
+            terminal: matches!(status.phase_enum(), PodPhase::Succeeded | PodPhase::Failed),
             deleting,
             preempted: deleting && status.conditions().iter().any(is_preemption),
             scheduling_gates: spec.scheduling_gates().iter().map(|gate| gate.name().to_owned()).collect(),

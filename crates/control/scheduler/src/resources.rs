@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::version::Release;
+use apimachinery::views::corev1::ContainerRestartPolicy;
 use apimachinery::views::{self, Map, corev1};
 
 use resize::Resize;
@@ -147,7 +148,7 @@ impl Requests {
 
 /// Whether an init container keeps running beside the other containers.
 pub(crate) fn is_sidecar(container: corev1::Container<'_>) -> bool {
-    container.restart_policy() == Some("Always")
+    container.restart_policy_enum() == ContainerRestartPolicy::Always
 }
 
 /// The sum over containers and sidecars, or the peak during init containers if that is larger.

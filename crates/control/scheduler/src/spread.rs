@@ -4,6 +4,7 @@
 
 use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use apimachinery::views::corev1;
+use apimachinery::views::corev1::{NodeInclusionPolicy, UnsatisfiableConstraintAction};
 
 use crate::labels::{Labels, selector, selects};
 
@@ -39,11 +40,11 @@ impl SpreadConstraint {
         SpreadConstraint {
             max_skew: constraint.max_skew().max(1),
             topology_key: constraint.topology_key().to_owned(),
-            hard: constraint.when_unsatisfiable() != "ScheduleAnyway",
+            hard: constraint.when_unsatisfiable_enum() != UnsatisfiableConstraintAction::ScheduleAnyway,
             selector,
             min_domains: constraint.min_domains().and_then(|count| count.try_into().ok()).unwrap_or(1),
-            honors_node_affinity: constraint.node_affinity_policy() != Some("Ignore"),
-            honors_taints: constraint.node_taints_policy() == Some("Honor"),
+            honors_node_affinity: constraint.node_affinity_policy_enum() != NodeInclusionPolicy::Ignore,
+            honors_taints: constraint.node_taints_policy_enum() == NodeInclusionPolicy::Honor,
         }
     }
 

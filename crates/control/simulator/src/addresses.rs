@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use apimachinery::cidr::{Family, Range};
-use apimachinery::views::corev1::Node;
+use apimachinery::views::corev1::{Node, NodeAddressType};
 use apimachinery::views::networkingv1::ServiceCIDR;
 use kubeclient::{Client, Error, ListOptions};
 use reconciler::prelude::*;
@@ -130,7 +130,11 @@ impl Addresses {
     }
 
     pub(crate) fn stored(node: Node<'_>) -> Addresses {
-        let internal = node.status().addresses().iter().filter(|address| address.type_() == "InternalIP");
+        let internal = node
+            .status()
+            .addresses()
+            .iter()
+            .filter(|address| address.type_enum() == NodeAddressType::InternalIP);
         let mut own: Vec<String> = internal.map(|address| address.address().to_owned()).collect();
         // A pod has at most one host address of each family.
         own.dedup_by_key(|address| address.contains(':'));

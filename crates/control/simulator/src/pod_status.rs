@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 
 use apimachinery::Value;
 use apimachinery::views::corev1::{
-    Container, ContainerState, ContainerStatus, ContainerStatusMut, Pod, PodConditionMut, PodStatus,
-    PodStatusMut,
+    Container, ContainerRestartPolicy, ContainerState, ContainerStatus, ContainerStatusMut, Pod,
+    PodConditionMut, PodPhase, PodStatus, PodStatusMut, RestartPolicy,
 };
 use reconciler::conditions;
 use reconciler::prelude::*;
@@ -72,7 +72,7 @@ fn run_s(pod: Pod<'_>) -> Option<i64> {
 /// Whether containers run for one client, as `kubectl run -i --restart=Never` makes them: kubectl waits for their end.
 /// Nobody can connect to them, so their input is at its end from the start.
 fn is_session(pod: Pod<'_>) -> bool {
-    pod.spec().restart_policy() != "Always"
+    pod.spec().restart_policy_enum() != RestartPolicy::Always
         && pod.spec().containers().iter().any(|container| container.stdin_once())
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
             wake_s: setting(pod, START_SECONDS),
         };
     }
-    if pod.status().phase() != "Running" {
+    if pod.status().phase_enum() != PodPhase::Running {
         let started_s = pod.status().start_time().unix_s().unwrap_or(now.wall_s);
         let left_s = started_s + setting(pod, START_SECONDS).unwrap_or(0) - now.wall_s;
         if left_s > 0 {
@@ -159,7 +159,7 @@ fn update_ephemeral_containers(pod: Pod<'_>, status: &mut Value, now: Now) {
         let new = container_status(pod, Container::of(container.json()), &running);
         PodStatusMut::of(status).ephemeral_container_statuses().push(new).ready().set(false);
     }
-    if matches!(PodStatus::of(status).phase(), "Succeeded" | "Failed") {
+    if matches!(PodStatus::of(status).phase_enum(), PodPhase::Succeeded | PodPhase::Failed) {
         end(PodStatusMut::of(status).ephemeral_container_statuses().items(), TERMINATED, now);
     }
 }
@@ -177,7 +177,8 @@ fn run(pod: Pod<'_>, mut status: Value, pod_ips: &[String], now: Now) -> Step {
     let done = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now.text(), "finishedAt": now.text()}});
     let mut init = Vec::new();
     for container in pod.spec().init_containers() {
-        let state = if container.restart_policy() == Some("Always") { &running } else { &done };
+        let state =
+            if container.restart_policy_enum() == ContainerRestartPolicy::Always { &running } else { &done };
         init.push(container_status(pod, container, state));
     }
     if !init.is_empty() {
@@ -231,9 +232,9 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
         return Update::Status(derive_status(pod, status, now)).into();
     }
     let exit_code = setting(pod, EXIT_CODE).unwrap_or(0);
-    let restarts_pod = match pod.spec().restart_policy() {
-        "Never" => false,
-        "OnFailure" => exit_code != 0,
+    let restarts_pod = match pod.spec().restart_policy_enum() {
+        RestartPolicy::Never => false,
+        RestartPolicy::OnFailure => exit_code != 0,
         _ => true,
     };
     let ready = is_ready(pod);

@@ -1,7 +1,7 @@
 //! The bytes of a file: a prefix, then head, index and body, each of which can be read alone.
 //!
-//! Format: docs/internals/formats.md, "Continuous backup". Invariant: checksums and encryption also cover the file's name, so a
-//! file in another place counts as damaged.
+//! Format: docs/internals/formats.md, "Continuous backup". Invariant: checksums and encryption also cover the file's
+//! name, so a file in another place counts as damaged.
 
 use std::io::{Read as _, Write as _};
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! Reads bbolt database files, and writes them in one pass, as backups need it.
 //!
 //! Invariants: memory is bounded by the longest value and the depth of the tree, not by the file. Input is untrusted:
-//! damaged or malicious bytes cause an error. The format is drawn in docs/internals/formats.md (`## Backup file`). Not here:
-//! changing a file in place, the meaning of keys and values.
+//! damaged or malicious bytes cause an error. The format is drawn in docs/internals/formats.md (`## Backup file`). Not
+//! here: changing a file in place, the meaning of keys and values.
 
 mod layout;
 mod reader;

@@ -1,8 +1,8 @@
 //! Encoding of commands and proposals, the payload of log entries on disk and between members.
 //!
-//! Format: docs/internals/formats.md, "Commands". Invariants: the first byte is the format; tags never change their meaning;
-//! `decode` reads everything that `encode` writes. Invalid input is an error, never a panic. It cannot make the decoder
-//! recurse deeper than `TXN_DEPTH_MAX`, or allocate more than a small multiple of its size.
+//! Format: docs/internals/formats.md, "Commands". Invariants: the first byte is the format; tags never change their
+//! meaning; `decode` reads everything that `encode` writes. Invalid input is an error, never a panic. It cannot make
+//! the decoder recurse deeper than `TXN_DEPTH_MAX`, or allocate more than a small multiple of its size.
 
 use crate::check::TXN_DEPTH_MAX;
 use crate::command::*;

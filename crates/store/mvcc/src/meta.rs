@@ -1,7 +1,7 @@
 //! Replicated state other than keys, as rows of the state file and of a snapshot.
 //!
-//! Format: docs/internals/formats.md, "Records and meta rows". Invariants: `decode` reads everything that `encode` writes. The
-//! key names the row's family; an unknown family is an error.
+//! Format: docs/internals/formats.md, "Records and meta rows". Invariants: `decode` reads everything that `encode`
+//! writes. The key names the row's family; an unknown family is an error.
 //! Not here: what the rows mean.
 
 use crate::auth::{Role, User};

@@ -1,7 +1,8 @@
 //! Encoding of one change of one key: the unit of history in memory, on disk and in a snapshot.
 //!
-//! Format: docs/internals/formats.md, "Records and meta rows". Invariants: the checksum covers all other bytes and is verified on
-//! each read, also from memory. A record contains its own revision, so reading from a wrong position is detected.
+//! Format: docs/internals/formats.md, "Records and meta rows". Invariants: the checksum covers all other bytes and is
+//! verified on each read, also from memory. A record contains its own revision, so reading from a wrong position is
+//! detected.
 //! Records never change.
 //! Not here: where records are stored.
 

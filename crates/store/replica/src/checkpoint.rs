@@ -1,5 +1,5 @@
-//! The file with a checkpoint of the index, which spares a start from reading all records; see docs/internals/formats.md
-//! (`## Index checkpoint`).
+//! The file with a checkpoint of the index, which spares a start from reading all records; see
+//! docs/internals/formats.md (`## Index checkpoint`).
 //!
 //! Invariants:
 //! - It is a cache. Whatever is wrong with it, the member starts from the state file alone.

@@ -5,8 +5,8 @@
 //! Checked after every cut, also after a cut during recovery: the directory opens; acknowledged entries are in the log
 //! or in the state; index, revision and vote are not behind what other members were told; the state at its index equals
 //! the model's; the recovered state survives the next cut. The same seed tests the same states.
-//! Not here: how a disk crashes (wal), elections and whole clusters (tests/faults/simulation). The caller's runtime must have
-//! one thread and a paused clock.
+//! Not here: how a disk crashes (wal), elections and whole clusters (tests/faults/simulation). The caller's runtime
+//! must have one thread and a paused clock.
 
 mod check;
 mod model;

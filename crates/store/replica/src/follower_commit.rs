@@ -6,7 +6,7 @@
 //! (peer_server/requests.rs).
 //!
 //! Invariant: a read that the leader confirms includes what followers may have committed that way
-//! (`AdvertisedDurableIndex`). `tests/store/models/tests/follower_commit.rs` checks this.
+//! (`AdvertisedDurableIndex`). `tests/store/models/tests/protocols/follower_commit.rs` checks this.
 //! Not here: when the leader tells it (peers/appends.rs), reads without a third member (read_index.rs).
 
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 //!
 //! Raft needs two guarantees from every member: it still has its acknowledged entries when it votes, and it votes once
 //! per term and follows no leader of an earlier term. A damaged log breaks the first guarantee, an emptied directory
-//! breaks both. `tests/store/models/tests/quarantine.rs` searches all histories of three members for a violation, with these
-//! rules and with each of them left out:
+//! breaks both. `tests/store/models/tests/protocols/quarantine.rs` searches all histories of three members for a
+//! violation, with these rules and with each of them left out:
 //!
 //! 1. **A member that lost entries does not vote.** The leader may still count a lost entry as stored here, because
 //!    openraft corrects its view only when the member refuses an append. So an entry may be committed with one copy too

@@ -7,8 +7,8 @@
 //!
 //! The leader confirms with a round of heartbeats. In a cluster of three it can skip them if a follower asks: the
 //! follower sends its last vote, and if that is for this leader, the two of them are a majority that had not elected
-//! another leader when the round began (`index_for`). `tests/store/models/tests/read_index.rs` and `follower_reads.rs` check
-//! both rules.
+//! another leader when the round began (`index_for`). `tests/store/models/tests/protocols/read_index.rs` and
+//! `follower_reads.rs` check both rules.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
-//! The state file: a redb database with the records of the key space and a small metadata table; see docs/internals/formats.md
-//! (`## State file`).
+//! The state file: a redb database with the records of the key space and a small metadata table; see
+//! docs/internals/formats.md (`## State file`).
 //!
 //! Invariants:
 //! - There is one writer, the flusher thread. The snapshot receiver writes a separate file.

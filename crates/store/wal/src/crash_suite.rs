@@ -3,7 +3,7 @@
 //! Checked after every crash, also after one during recovery: all acknowledged entries exist, in order, and nothing
 //! else; nothing is reported as lost. After damage to synced bytes: the exact state, or `LostAcknowledged` and a
 //! prefix. The recovered state survives the next power cut.
-//! Not here: how a disk crashes (sim_disk.rs), readable examples (tests/scripts.rs).
+//! Not here: how a disk crashes (sim_disk.rs), readable examples (tests/log/scripts.rs).
 
 mod broken;
 mod damage;

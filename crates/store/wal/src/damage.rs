@@ -1,7 +1,8 @@
 //! The note that acknowledged data was lost. Every new segment repeats it until the member has recovered the data.
 //!
 //! Invariant: an unreadable note still means that data was lost.
-//! Format: docs/internals/formats.md, "Write-ahead log". Not here: finding damage (recovery.rs), continuing after it (writer.rs).
+//! Format: docs/internals/formats.md, "Write-ahead log". Not here: finding damage (recovery.rs), continuing after it
+//! (writer.rs).
 
 use std::path::Path;
 

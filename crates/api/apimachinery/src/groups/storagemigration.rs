@@ -3,6 +3,7 @@
 use crate::checks::conditions;
 use crate::printer::{Column, NAME, Now, cells, column};
 use crate::strategy::{MetadataField, Status, Strategy, Subresource};
+use crate::views::metav1::ConditionStatus;
 use crate::views::storagemigrationv1::{StorageVersionMigration, StorageVersionMigrationAt};
 use crate::{Value, names};
 
@@ -42,7 +43,8 @@ impl<'a> Strategy<'a> for StorageVersionMigrationStrategy {
             "" => target.resource().to_owned(),
             group => format!("{}.{group}", target.resource()),
         };
-        let holding = migration.status().conditions().iter().filter(|each| each.status() == "True");
+        let holding =
+            migration.status().conditions().iter().filter(|each| each.status_enum() == ConditionStatus::True);
         let state =
             holding.map(|each| each.type_()).rfind(|each| ["Running", FAILED, SUCCEEDED].contains(each));
         cells![migration.metadata().name(), resource, state.unwrap_or("Unknown")]
@@ -76,5 +78,5 @@ impl Subresource<'_, Status> for StorageVersionMigrationStrategy {
 
 fn holds(migration: StorageVersionMigration<'_>, type_: &str) -> bool {
     let found = migration.status().conditions().iter().find(|each| each.type_() == type_);
-    found.is_some_and(|condition| condition.status() == "True")
+    found.is_some_and(|condition| condition.status_enum() == ConditionStatus::True)
 }

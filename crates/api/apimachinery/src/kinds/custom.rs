@@ -14,10 +14,10 @@ use crate::jsonpath::JsonPath;
 use crate::structural::object::ScalePaths;
 use crate::structural::{Schema, defaulting};
 use crate::views::apiextensionsv1::{
-    CustomResourceColumnDefinition, CustomResourceDefinition, CustomResourceDefinitionSpec,
-    CustomResourceDefinitionVersion,
+    ConversionStrategyType, CustomResourceColumnDefinition, CustomResourceDefinition,
+    CustomResourceDefinitionSpec, CustomResourceDefinitionVersion, ResourceScope,
 };
-use crate::views::metav1::Condition;
+use crate::views::metav1::{Condition, ConditionStatus};
 use crate::views::{List, View};
 use crate::{Object, Value, json};
 
@@ -197,7 +197,9 @@ fn column(column: CustomResourceColumnDefinition<'_>) -> PrinterColumn {
 /// Whether a condition of an object's status is true.
 pub fn has_condition(object: &Value, type_: &str) -> bool {
     let conditions: List<'_, Condition<'_>> = List::of(&object["status"]["conditions"]);
-    conditions.iter().any(|condition| condition.type_() == type_ && condition.status() == "True")
+    conditions
+        .iter()
+        .any(|condition| condition.type_() == type_ && condition.status_enum() == ConditionStatus::True)
 }
 
 /// A definition in version v1 without its schemas, of which only the texts are kept.
@@ -315,7 +317,7 @@ fn resource(
         breadth: OnceLock::new(),
         columns: OnceLock::new(),
         scale,
-        converted_by_webhook: spec.conversion().strategy() == "Webhook",
+        converted_by_webhook: spec.conversion().strategy_enum() == ConversionStrategyType::Webhook,
     });
     Some(Resource {
         group: owned(spec.group()),
@@ -326,7 +328,7 @@ fn resource(
         singular: owned(names.singular()),
         short_names: names.short_names().iter().map(owned).collect(),
         categories: names.categories().iter().map(owned).collect(),
-        namespaced: spec.scope() == "Namespaced",
+        namespaced: spec.scope_enum() == ResourceScope::Namespaced,
         type_name: "",
         release: crate::version::Release::DEFAULT,
         storage_prefix: Text::Owned(format!("{}/{}", spec.group(), names.plural())),

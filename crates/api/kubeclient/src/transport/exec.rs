@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use apimachinery::{Value, time};
 use certificates::Unusable;
-use rustls::sign::CertifiedKey;
 use kubeconfig::ExecPlugin;
+use rustls::sign::CertifiedKey;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
@@ -66,94 +66,94 @@ enum CredentialError {
     Expiration,
 }
 
-    /// Checks the configuration without running the program.
-    pub(super) fn check(plugin: &ExecPlugin) -> Result<(), ExecError> {
-        let command = || plugin.command.clone();
-        if plugin.command.is_empty() {
-            return Err(ExecError::NoCommand);
-        }
-        let version = plugin.api_version.strip_prefix(GROUP).unwrap_or_default();
-        match (version, plugin.interactive_mode.as_str()) {
-            ("/v1beta1", "") | ("/v1" | "/v1beta1", "Never" | "IfAvailable" | "Always") => Ok(()),
-            ("/v1" | "/v1beta1", mode) => Err(ExecError::Mode { command: command(), mode: mode.to_owned() }),
-            _ => Err(ExecError::Version { command: command(), version: plugin.api_version.clone() }),
-        }
+/// Checks the configuration without running the program.
+pub(super) fn check(plugin: &ExecPlugin) -> Result<(), ExecError> {
+    let command = || plugin.command.clone();
+    if plugin.command.is_empty() {
+        return Err(ExecError::NoCommand);
     }
+    let version = plugin.api_version.strip_prefix(GROUP).unwrap_or_default();
+    match (version, plugin.interactive_mode.as_str()) {
+        ("/v1beta1", "") | ("/v1" | "/v1beta1", "Never" | "IfAvailable" | "Always") => Ok(()),
+        ("/v1" | "/v1beta1", mode) => Err(ExecError::Mode { command: command(), mode: mode.to_owned() }),
+        _ => Err(ExecError::Version { command: command(), version: plugin.api_version.clone() }),
+    }
+}
 
-    pub(super) async fn run(plugin: &ExecPlugin) -> Result<RequestAuth, ExecError> {
-        let has_terminal = std::io::stdin().is_terminal();
-        let interactive = match plugin.interactive_mode.as_str() {
-            "Never" => false,
-            "Always" if !has_terminal => {
-                return Err(ExecError::NoTerminal { command: plugin.command.clone() });
-            }
-            _ => has_terminal,
-        };
-        let mut info = json!({
+pub(super) async fn run(plugin: &ExecPlugin) -> Result<RequestAuth, ExecError> {
+    let has_terminal = std::io::stdin().is_terminal();
+    let interactive = match plugin.interactive_mode.as_str() {
+        "Never" => false,
+        "Always" if !has_terminal => {
+            return Err(ExecError::NoTerminal { command: plugin.command.clone() });
+        }
+        _ => has_terminal,
+    };
+    let mut info = json!({
             "apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": {"interactive": interactive}});
-        if plugin.provide_cluster_info {
-            info["spec"]["cluster"] = plugin.cluster.clone();
-        }
-        let output = output(plugin, &info, interactive).await?;
-        read(plugin, &output)
-            .map_err(|error| ExecError::Answer { command: plugin.command.clone(), reason: error.to_string() })
+    if plugin.provide_cluster_info {
+        info["spec"]["cluster"] = plugin.cluster.clone();
     }
+    let output = output(plugin, &info, interactive).await?;
+    read(plugin, &output)
+        .map_err(|error| ExecError::Answer { command: plugin.command.clone(), reason: error.to_string() })
+}
 
-    async fn output(plugin: &ExecPlugin, info: &Value, interactive: bool) -> Result<Vec<u8>, ExecError> {
-        let failed = |source: std::io::Error| match source.kind() {
-            std::io::ErrorKind::NotFound => {
-                let hint = if plugin.install_hint.is_empty() { "" } else { ": " };
-                let hint = format!("{hint}{}", plugin.install_hint.trim());
-                ExecError::Missing { command: plugin.command.clone(), hint }
-            }
-            _ => ExecError::Run { command: plugin.command.clone(), source },
-        };
-        let mut child = Command::new(&plugin.command)
-            .args(&plugin.args)
-            .envs(plugin.env.iter().map(|variable| (&variable.name, &variable.value)))
-            .env("KUBERNETES_EXEC_INFO", info.to_string())
-            .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(failed)?;
-        let mut output = Vec::new();
-        if let Some(stdout) = child.stdout.take() {
-            stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).await.map_err(failed)?;
+async fn output(plugin: &ExecPlugin, info: &Value, interactive: bool) -> Result<Vec<u8>, ExecError> {
+    let failed = |source: std::io::Error| match source.kind() {
+        std::io::ErrorKind::NotFound => {
+            let hint = if plugin.install_hint.is_empty() { "" } else { ": " };
+            let hint = format!("{hint}{}", plugin.install_hint.trim());
+            ExecError::Missing { command: plugin.command.clone(), hint }
         }
-        let status = child.wait().await.map_err(failed)?;
-        if status.success() {
-            Ok(output)
-        } else {
-            Err(ExecError::Failed { command: plugin.command.clone(), status })
-        }
+        _ => ExecError::Run { command: plugin.command.clone(), source },
+    };
+    let mut child = Command::new(&plugin.command)
+        .args(&plugin.args)
+        .envs(plugin.env.iter().map(|variable| (&variable.name, &variable.value)))
+        .env("KUBERNETES_EXEC_INFO", info.to_string())
+        .stdin(if interactive { Stdio::inherit() } else { Stdio::null() })
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(failed)?;
+    let mut output = Vec::new();
+    if let Some(stdout) = child.stdout.take() {
+        stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).await.map_err(failed)?;
     }
+    let status = child.wait().await.map_err(failed)?;
+    if status.success() {
+        Ok(output)
+    } else {
+        Err(ExecError::Failed { command: plugin.command.clone(), status })
+    }
+}
 
-    fn read(plugin: &ExecPlugin, output: &[u8]) -> Result<RequestAuth, CredentialError> {
-        // The parser's message would quote the output, which may contain secrets.
-        let answer: Value = serde_json::from_slice(output).map_err(|_| CredentialError::NotJson)?;
-        if answer["kind"] != "ExecCredential" || answer["apiVersion"] != plugin.api_version.as_str() {
-            let printed = format!("{} {}", answer["apiVersion"], answer["kind"]);
-            return Err(CredentialError::Kind { expected: plugin.api_version.clone(), printed });
-        }
-        let status = &answer["status"];
-        let text = |field: &str| status[field].as_str().filter(|text| !text.is_empty());
-        let certificate = match (text("clientCertificateData"), text("clientKeyData")) {
-            (Some(chain), Some(key)) => Some(key_pair(chain.as_bytes(), key.as_bytes())?),
-            (None, None) => None,
-            _ => return Err(CredentialError::HalfKeyPair),
-        };
-        let token = text("token").map(|token| secret("bearer token", &format!("Bearer {token}")));
-        let authorization = token.transpose()?;
-        if certificate.is_none() && authorization.is_none() {
-            return Err(CredentialError::Empty);
-        }
-        let expires_s = match text("expirationTimestamp") {
-            Some(text) => Some(time::parse_s(text).ok_or(CredentialError::Expiration)?),
-            None => None,
-        };
-        Ok(RequestAuth { authorization, certificate: certificate.map(Arc::new), expires_s })
+fn read(plugin: &ExecPlugin, output: &[u8]) -> Result<RequestAuth, CredentialError> {
+    // The parser's message would quote the output, which may contain secrets.
+    let answer: Value = serde_json::from_slice(output).map_err(|_| CredentialError::NotJson)?;
+    if answer["kind"] != "ExecCredential" || answer["apiVersion"] != plugin.api_version.as_str() {
+        let printed = format!("{} {}", answer["apiVersion"], answer["kind"]);
+        return Err(CredentialError::Kind { expected: plugin.api_version.clone(), printed });
     }
+    let status = &answer["status"];
+    let text = |field: &str| status[field].as_str().filter(|text| !text.is_empty());
+    let certificate = match (text("clientCertificateData"), text("clientKeyData")) {
+        (Some(chain), Some(key)) => Some(key_pair(chain.as_bytes(), key.as_bytes())?),
+        (None, None) => None,
+        _ => return Err(CredentialError::HalfKeyPair),
+    };
+    let token = text("token").map(|token| secret("bearer token", &format!("Bearer {token}")));
+    let authorization = token.transpose()?;
+    if certificate.is_none() && authorization.is_none() {
+        return Err(CredentialError::Empty);
+    }
+    let expires_s = match text("expirationTimestamp") {
+        Some(text) => Some(time::parse_s(text).ok_or(CredentialError::Expiration)?),
+        None => None,
+    };
+    Ok(RequestAuth { authorization, certificate: certificate.map(Arc::new), expires_s })
+}
 
 fn key_pair(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, Unusable> {
     let chain = certificates::certificates(chain)?;

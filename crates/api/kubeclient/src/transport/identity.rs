@@ -83,7 +83,7 @@ impl Identity {
                     {
                         return Ok(auth.clone());
                     }
-                    let auth = Arc::new(exec::run(plugin).await?);
+                    let auth = Arc::new(exec::run(&plugin).await?);
                     *cached = Some(auth.clone());
                     Ok(auth)
                 });

@@ -19,10 +19,10 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::sign::CertifiedKey;
 use tower::Service;
 
-use super::{Endpoint, TransportError};
 use super::connector::Connector;
 use super::identity::{Identity, RequestAuth};
 use super::tls::{self, EndpointError};
+use super::{Endpoint, TransportError};
 use crate::{Body, BoxError};
 
 /// A dead server is detected within the sum of both, also under an idle watch.

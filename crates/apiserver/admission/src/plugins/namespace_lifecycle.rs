@@ -4,7 +4,7 @@
 
 use apimachinery::status::{Cause, Status};
 use apimachinery::views::View;
-use apimachinery::views::corev1::Namespace;
+use apimachinery::views::corev1::{Namespace, NamespacePhase};
 use storage::resources::{LOCAL_SUBJECT_ACCESS_REVIEWS, NAMESPACES};
 
 use crate::{Attributes, Operation};
@@ -63,5 +63,6 @@ pub(crate) fn is_missing(attributes: &Attributes<'_>) -> bool {
 }
 
 fn is_terminating(namespace: Namespace<'_>) -> bool {
-    namespace.metadata().deletion_timestamp().is_some() || namespace.status().phase() == "Terminating"
+    namespace.metadata().deletion_timestamp().is_some()
+        || namespace.status().phase_enum() == NamespacePhase::Terminating
 }

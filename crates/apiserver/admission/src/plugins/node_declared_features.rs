@@ -7,7 +7,7 @@
 use apimachinery::Value;
 use apimachinery::status::Status;
 use apimachinery::views::View;
-use apimachinery::views::corev1::{Node, Pod};
+use apimachinery::views::corev1::{ContainerRestartPolicy, Node, Pod};
 
 use super::pod_resize::{node_of_pod, old_if_resized_on_node};
 use crate::Attributes;
@@ -35,7 +35,8 @@ pub(crate) async fn check(attributes: &Attributes<'_>, pod: &Value) -> Result<()
 fn needed<'a>(old: Pod<'a>, new: Pod<'a>) -> Vec<&'static str> {
     let of_init_containers = |pod: Pod<'a>| {
         let containers = pod.spec().init_containers().iter();
-        let not_sidecars = containers.filter(|container| container.restart_policy() != Some("Always"));
+        let not_sidecars =
+            containers.filter(|container| container.restart_policy_enum() != ContainerRestartPolicy::Always);
         not_sidecars.map(|container| container.resources())
     };
     let mut needed = Vec::new();

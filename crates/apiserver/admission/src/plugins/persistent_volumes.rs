@@ -5,7 +5,7 @@
 
 use apimachinery::status::Status;
 use apimachinery::views::View;
-use apimachinery::views::corev1::PersistentVolumeClaim;
+use apimachinery::views::corev1::{PersistentVolumeClaim, PersistentVolumeClaimPhase};
 use apimachinery::views::storagev1::StorageClass;
 use apimachinery::{Value, meta, quota};
 use storage::resources::{
@@ -39,7 +39,7 @@ pub(crate) fn check_resize(attributes: &Attributes<'_>, new: &Value) -> Result<(
     if size(new) <= size(old) {
         return Ok(());
     }
-    let is_bound = PersistentVolumeClaim::of(old).status().phase() == "Bound";
+    let is_bound = PersistentVolumeClaim::of(old).status().phase_enum() == PersistentVolumeClaimPhase::Bound;
     attributes.require(is_bound, "Only bound persistent volume claims can be expanded")?;
     let name = quota::storage_class(new);
     let class = attributes.cached(STORAGE_CLASSES, name);

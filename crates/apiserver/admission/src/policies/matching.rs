@@ -11,7 +11,7 @@ use apimachinery::kinds::Resource;
 use apimachinery::selector::{LabelSelector, SelectorError};
 use apimachinery::status::Status;
 use apimachinery::views::admissionregistrationv1::{
-    MatchResources, MutatingWebhook, NamedRuleWithOperations,
+    MatchPolicyType, MatchResources, MutatingWebhook, NamedRuleWithOperations,
 };
 use apimachinery::views::{List, View, metav1};
 use storage::resources::{NAMESPACES, ResourceId};
@@ -142,7 +142,7 @@ impl Constraints {
             rules: Rule::list(resources.resource_rules()),
             excluded: Rule::list(resources.exclude_resource_rules()),
             open: true,
-            equivalent: resources.match_policy() == Some("Equivalent"),
+            equivalent: resources.match_policy_enum() == MatchPolicyType::Equivalent,
         }
     }
 
@@ -154,7 +154,7 @@ impl Constraints {
             rules: Rule::list(List::of(webhook.rules().json())),
             excluded: Vec::new(),
             open: false,
-            equivalent: webhook.match_policy() == Some("Equivalent"),
+            equivalent: webhook.match_policy_enum() == MatchPolicyType::Equivalent,
         }
     }
 

@@ -9,7 +9,9 @@ use apimachinery::kinds::Resource;
 use apimachinery::patch::apply::merge_configuration;
 use apimachinery::status::{Cause, Reason, Status, quote};
 use apimachinery::views::View;
-use apimachinery::views::admissionregistrationv1::{MutatingAdmissionPolicy, Mutation};
+use apimachinery::views::admissionregistrationv1::{
+    MutatingAdmissionPolicy, Mutation, PatchType, ReinvocationPolicyType,
+};
 use apimachinery::{Value, meta, patch};
 use cel::policies::{COST_MAX, Exhausted, Expression, Kind, Variables};
 use storage::resources::{MUTATING_POLICIES, MUTATING_POLICY_BINDINGS, ResourceId};
@@ -40,15 +42,15 @@ impl Compile for Compiled {
             mutations: mutations.map(|(kind, _, source)| (kind, variables.compile(source, kind))).collect(),
             conditions: MatchConditions::compile(spec.match_conditions(), &variables, fails_closed),
             variables,
-            reinvoke_if_needed: spec.reinvocation_policy() == "IfNeeded",
+            reinvoke_if_needed: spec.reinvocation_policy_enum() == ReinvocationPolicyType::IfNeeded,
         }
     }
 }
 
 /// The type of a mutation, the field with its expression, and the expression.
 pub(super) fn expression_of(mutation: Mutation<'_>) -> (Kind, &'static str, &str) {
-    match mutation.patch_type() {
-        "JSONPatch" => (Kind::Patch, "jsonPatch", mutation.json_patch().expression()),
+    match mutation.patch_type_enum() {
+        PatchType::JSONPatch => (Kind::Patch, "jsonPatch", mutation.json_patch().expression()),
         _ => (Kind::Configuration, "applyConfiguration", mutation.apply_configuration().expression()),
     }
 }

@@ -8,7 +8,7 @@ use apimachinery::kinds::Resource;
 use apimachinery::selector::{LabelSelector, SelectorError};
 use apimachinery::status::Status;
 use apimachinery::views::View;
-use apimachinery::views::admissionregistrationv1::{ParamKind, ParamRef};
+use apimachinery::views::admissionregistrationv1::{ParamKind, ParamRef, ParameterNotFoundActionType};
 use apimachinery::{Value, meta};
 use storage::etcd::ReadError;
 use storage::object::Object;
@@ -67,7 +67,7 @@ pub(super) async fn collect(
             None => Vec::from_iter(cacher.fetch(resource.stored(), &item(namespace, name)).await?.0),
         },
     };
-    if found.is_empty() && reference.parameter_not_found_action() == Some("Deny") {
+    if found.is_empty() && reference.parameter_not_found_action_enum() == ParameterNotFoundActionType::Deny {
         return Err(ConfigurationError::NotFound);
     }
     let mut params = Vec::with_capacity(found.len());

@@ -12,10 +12,11 @@ use apimachinery::kinds::{self, Resource};
 use apimachinery::selector::LabelSelector;
 use apimachinery::status::{Cause, FieldError, GroupKind, GroupResource, Path, Status};
 use apimachinery::version::Release;
-use apimachinery::views::corev1::{Pod, PodCondition, PodConditionMut, PodMut};
+use apimachinery::views::corev1::{ConditionStatus, Pod, PodCondition, PodConditionMut, PodMut, PodPhase};
 use apimachinery::views::metav1::Condition;
 use apimachinery::views::policyv1::{
     Eviction, PodDisruptionBudget, PodDisruptionBudgetMut, PodDisruptionBudgetStatus,
+    UnhealthyPodEvictionPolicyType,
 };
 use apimachinery::views::{View, ViewMut};
 use apimachinery::{Value, meta, time};
@@ -104,10 +105,10 @@ pub(super) async fn evict(mut call: Call<'_>) -> Result<Response<Body>, Status> 
             .cacher()
             .get(&call.resource, &call.namespace, &call.name, freshness, call.deadline())
             .await?;
-        let permission = match Pod::of(pod.value()).status().phase() {
-            "Succeeded" | "Failed" => Permission::Unconditional,
+        let permission = match Pod::of(pod.value()).status().phase_enum() {
+            PodPhase::Succeeded | PodPhase::Failed => Permission::Unconditional,
             _ if meta::of(pod.value()).deletion_timestamp().is_some() => Permission::Unconditional,
-            "Pending" => Permission::Pending,
+            PodPhase::Pending => Permission::Pending,
             _ => check_budget(&writes, pod.value()).await?,
         };
         let mut delete = delete.clone();
@@ -186,7 +187,7 @@ fn disrupted(pod: &Value, now_s: i64) -> Value {
     let mut conditions = Pod::of(pod).status().conditions().as_slice().to_vec();
     match conditions.iter_mut().find(|condition| PodCondition::of(condition).type_() == type_) {
         // The condition was set earlier, so its time stays.
-        Some(known) if PodCondition::of(known).status() == "True" => {
+        Some(known) if PodCondition::of(known).status_enum() == ConditionStatus::True => {
             PodConditionMut::of(known).reason().set(reason);
             PodConditionMut::of(known).message().set(message);
         }
@@ -243,7 +244,8 @@ async fn matching_budgets(
 /// Evicting a pod that is not ready does not harm a healthy application.
 fn allows_unready_pods(budget: &Value) -> bool {
     let budget = PodDisruptionBudget::of(budget);
-    let always = budget.spec().unhealthy_pod_eviction_policy() == Some("AlwaysAllow");
+    let always =
+        budget.spec().unhealthy_pod_eviction_policy_enum() == UnhealthyPodEvictionPolicyType::AlwaysAllow;
     let (current, desired) = (budget.status().current_healthy(), budget.status().desired_healthy());
     always || (desired > 0 && current >= desired)
 }

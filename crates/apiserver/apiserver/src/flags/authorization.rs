@@ -1,6 +1,7 @@
 //! Flags about authorization.
 //!
-//! Texts are upstream's (kubeapiserver options/authorization.go). Not here: the modes themselves (`crates/apiserver/auth`).
+//! Texts are upstream's (kubeapiserver options/authorization.go). Not here: the modes themselves
+//! (`crates/apiserver/auth`).
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -3,7 +3,8 @@
 //! Claims are upstream's (`pkg/serviceaccount/claims.go`, and `legacy.go` for tokens in Secrets, which do not expire).
 //! Invariants: a token is valid only while the account and the bound pod, secret or node exist with the uids in the
 //! token. Issuer and audience must be ours. The signature is checked once, the objects at each use.
-//! Not here: signatures (signing_keys.rs), requests for a token (crates/apiserver/apiserver), Secrets (crates/apiserver/poststart).
+//! Not here: signatures (signing_keys.rs), requests for a token (crates/apiserver/apiserver), Secrets
+//! (crates/apiserver/poststart).
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};

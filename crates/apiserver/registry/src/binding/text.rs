@@ -2,7 +2,9 @@
 
 use apimachinery::gates::Gates;
 use apimachinery::status::{GroupResource, Status};
-use apimachinery::views::corev1::{Binding, PodCondition, PodConditionMut, PodStatusMut};
+use apimachinery::views::corev1::{
+    Binding, ConditionStatus, PodCondition, PodConditionMut, PodConditionType, PodStatusMut,
+};
 use apimachinery::views::{Place, View, ViewMut};
 use apimachinery::{Value, json, meta, time};
 use serde_json::json;
@@ -87,11 +89,14 @@ fn scheduled(gates: &Gates, mut status: Value, now_s: i64) -> Value {
         fields.nominated_node_name().remove();
     }
     let conditions = fields.conditions().into_vec();
-    match conditions.iter_mut().find(|known| PodCondition::of(known).type_() == "PodScheduled") {
+    match conditions
+        .iter_mut()
+        .find(|known| PodCondition::of(known).type_enum() == PodConditionType::PodScheduled)
+    {
         Some(known) => {
             let before = std::mem::replace(known, condition);
             let before = PodCondition::of(&before);
-            if before.status() == "True" {
+            if before.status_enum() == ConditionStatus::True {
                 *PodConditionMut::of(known).last_transition_time().object() =
                     before.last_transition_time().json().clone();
             }

@@ -3,7 +3,8 @@
 //! Invariant: an address is reserved by its IPAddress object (upstream's layout since 1.33), which is created and
 //! deleted in the same transaction as the Service. So no address is used by two Services, and none stays reserved
 //! without a Service, even if a member crashes. Node ports are reserved in the same way (node_ports.rs).
-//! Not here: which families a Service has (apimachinery), IPAddresses that clients have changed (crates/apiserver/poststart).
+//! Not here: which families a Service has (apimachinery), IPAddresses that clients have changed
+//! (crates/apiserver/poststart).
 
 mod pools;
 

@@ -2,7 +2,8 @@
 //!
 //! Invariants: such an object is never taken for absent. The cache keeps its last readable version, if this server has
 //! seen one, and watchers get no event. Reads that would contain it fail. Only the feed changes the list.
-//! Not here: what admission does without its configuration (crates/apiserver/admission), deletion (crates/apiserver/registry).
+//! Not here: what admission does without its configuration (crates/apiserver/admission), deletion
+//! (crates/apiserver/registry).
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

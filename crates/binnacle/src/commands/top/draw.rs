@@ -4,7 +4,7 @@ use apimachinery::time;
 use terminal::printable;
 
 use super::cluster::{Cluster, Member, Node, Pod};
-use super::terminal::Size;
+use super::screen::Size;
 
 /// Changes at the foot of a screen.
 const CHANGES_SHOWN: usize = 5;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use apimachinery::version::Release;
 use machines::agreed::Agreed;
-use machines::folder::{self, Folder};
+use machines::folder::Folder;
 use machines::network::{Advertised, Host};
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,7 @@
 //! Rotations in folders, without a running member.
 
+use std::fs;
+
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use apimachinery::views::authorizationv1::{SubjectAccessReview, SubjectAccessReviewSpecMut};
 use apimachinery::views::certificatesv1::{
     CertificateSigningRequest, CertificateSigningRequestCondition, CertificateSigningRequestConditionMut,
-    CertificateSigningRequestMut,
+    CertificateSigningRequestMut, RequestConditionType,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -234,9 +234,11 @@ fn kept_until_s(request: CertificateSigningRequest<'_>) -> Option<i64> {
         return Some(request.object_meta().creation_timestamp().unix_s()? + PENDING_S_MAX);
     }
     let end_s = |condition: CertificateSigningRequestCondition<'_>| {
-        let kept_s = match condition.type_() {
-            "Approved" if request.status().certificate().is_empty() => PENDING_S_MAX,
-            "Approved" | "Denied" | "Failed" => DECIDED_S_MAX,
+        let kept_s = match condition.type_enum() {
+            RequestConditionType::Approved if request.status().certificate().is_empty() => PENDING_S_MAX,
+            RequestConditionType::Approved | RequestConditionType::Denied | RequestConditionType::Failed => {
+                DECIDED_S_MAX
+            }
             _ => return None,
         };
         Some(condition.last_update_time().unix_s()? + kept_s)

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use apimachinery::views::apiextensionsv1::CustomResourceDefinition;
+use apimachinery::views::apiextensionsv1::{ConditionStatus, CustomResourceDefinition};
 use apimachinery::views::metav1::{Condition, ConditionMut};
 use apimachinery::views::storagemigrationv1::{StorageVersionMigration, StorageVersionMigrationMut};
 use apimachinery::{Value, meta};
@@ -195,7 +195,7 @@ impl Migration {
                 (false, _) => ("MigrationFailed", "failed", None),
             };
             // A repeated step must not take its own mark for that of the beginning.
-            if marked.is_some_and(|marked| marked.status() == "True") {
+            if marked.is_some_and(|marked| marked.status_enum() == ConditionStatus::True) {
                 let message = format!("The migration has {rest}");
                 self.mark(&object, ("False", reason, &message), stored.map(|version| version.name())).await?;
             }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use apimachinery::meta::Meta;
 use apimachinery::views::corev1::{
-    EndpointAddressMut, EndpointPortMut, Endpoints, EndpointsMut, Pod, Service, ServicePort,
+    EndpointAddressMut, EndpointPortMut, Endpoints, EndpointsMut, Pod, Service, ServicePort, ServiceType,
 };
 use apimachinery::{Value, meta, time};
 use reconciler::object::object_meta_mut;
@@ -100,7 +100,7 @@ pub(super) fn services_of(cache: &Cache, pod: Pod<'_>, keys: &mut Vec<Key>) {
 }
 
 pub(super) fn selects_pods(service: Service<'_>) -> bool {
-    !service.spec().selector().is_empty() && service.spec().type_() != "ExternalName"
+    !service.spec().selector().is_empty() && service.spec().type_enum() != ServiceType::ExternalName
 }
 
 fn is_headless(service: Service<'_>) -> bool {

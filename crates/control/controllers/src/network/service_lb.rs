@@ -8,7 +8,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use apimachinery::groups::core::service::cluster_ips;
-use apimachinery::views::corev1::{Node, Service, ServiceStatusMut};
+use apimachinery::views::corev1::{Node, Service, ServiceStatusMut, ServiceType};
 use reconciler::prelude::*;
 use serde_json::json;
 
@@ -37,7 +37,7 @@ pub(crate) const CONTROLLER: Stateless = Stateless {
 
 /// A Service with a class belongs to the controller of that class.
 fn is_balanced(service: Service<'_>) -> bool {
-    service.spec().type_() == "LoadBalancer"
+    service.spec().type_enum() == ServiceType::LoadBalancer
         && service.spec().load_balancer_class().unwrap_or_default().is_empty()
 }
 
@@ -74,7 +74,7 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
             plan.set_status(service, status);
             plan.push(Action::event(service, "EnsuredLoadBalancer", "Ensured load balancer".to_owned()));
         }
-    } else if has_ours && service.spec().type_() != "LoadBalancer" {
+    } else if has_ours && service.spec().type_enum() != ServiceType::LoadBalancer {
         ServiceStatusMut::of(&mut status).load_balancer().set_json(json!({}));
         plan.set_status(service, status);
     }

@@ -1,7 +1,7 @@
 //! Evicts pods: first the condition `DisruptionTarget`, then the deletion.
 
 use apimachinery::Value;
-use apimachinery::views::corev1::{Pod, PodConditionMut, PodMut};
+use apimachinery::views::corev1::{ConditionStatus, Pod, PodConditionMut, PodMut};
 use reconciler::conditions;
 use reconciler::prelude::*;
 use serde_json::json;
@@ -31,7 +31,7 @@ pub(crate) fn evict(
 
 pub(crate) fn is_marked(pod: Pod<'_>, cause: &Cause) -> bool {
     pod.condition(DISRUPTION_TARGET)
-        .is_some_and(|known| known.status() == "True" && known.reason() == cause.reason)
+        .is_some_and(|known| known.status_enum() == ConditionStatus::True && known.reason() == cause.reason)
 }
 
 /// The pod with the condition `DisruptionTarget`.

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::version::Release;
 use apimachinery::views::coordinationv1::Lease;
-use apimachinery::views::corev1::{Node, NodeConditionMut, NodeMut, Pod, PodMut, Taint};
+use apimachinery::views::corev1::{
+    ConditionStatus, Node, NodeConditionMut, NodeMut, Pod, PodConditionType, PodMut, Taint, TaintEffect,
+};
 use apimachinery::{Value, meta};
 use reconciler::prelude::*;
 use reconciler::{Versions, conditions};
@@ -95,7 +97,11 @@ impl Controller for NodeLifecycleController {
         let mut plan = self.events.take(key);
         let Some(node) = context.cache.get::<Node>("", &key.name) else { return plan };
         match self.grace_left_ms(context, node) {
-            Some(0) if node.condition("Ready").is_none_or(|ready| ready.status() != "Unknown") => {
+            Some(0)
+                if node
+                    .condition("Ready")
+                    .is_none_or(|ready| ready.status_enum() != ConditionStatus::Unknown) =>
+            {
                 // The watch may have fallen behind. Only from 1.37 on does the controller's role allow the check.
                 if context.cache.release >= Release(37) {
                     plan.push(confirm_lease(context.cache, &key.name));
@@ -168,7 +174,7 @@ impl NodeLifecycleController {
         // A kubelet that says itself that it is not ready still reports its pods.
         let is_silent = node
             .condition("Ready")
-            .is_some_and(|ready| ready.status() == "Unknown" && ready.reason() == SILENT);
+            .is_some_and(|ready| ready.status_enum() == ConditionStatus::Unknown && ready.reason() == SILENT);
         if is_silent && versions.old.is_none_or(|old| old.is_true("Ready")) {
             keys.extend(cache.pods_on(name).map(Pod::key));
         }
@@ -201,7 +207,7 @@ fn confirm_lease(cache: &Cache, node: &str) -> Action {
 }
 
 fn may_be_ready(pod: Pod<'_>) -> bool {
-    pod.condition("Ready").is_some_and(|ready| ready.status() != "False")
+    pod.condition("Ready").is_some_and(|ready| ready.status_enum() != ConditionStatus::False)
 }
 
 fn plan_pod(context: &Context<'_>, key: &Key) -> Plan {
@@ -220,7 +226,7 @@ fn silent(node: Node<'_>, now: Now) -> Value {
     for kind in ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"] {
         let before = node.condition(kind);
         let (reason, message) = match before {
-            Some(known) if known.status() == "Unknown" => continue,
+            Some(known) if known.status_enum() == ConditionStatus::Unknown => continue,
             Some(_) => (SILENT, "Kubelet stopped posting node status."),
             None => ("NodeStatusNeverUpdated", "Kubelet never posted node status."),
         };
@@ -239,7 +245,7 @@ fn silent(node: Node<'_>, now: Now) -> Value {
 fn unready(pod: Pod<'_>, now: Now) -> Value {
     let mut changed = pod.to_json();
     for mut condition in PodMut::of(&mut changed).status().conditions().items() {
-        if condition.view().type_() == "Ready" {
+        if condition.view().type_enum() == PodConditionType::Ready {
             condition.status().set("False");
             condition.last_transition_time().set(now.text());
         }
@@ -248,13 +254,15 @@ fn unready(pod: Pod<'_>, now: Now) -> Value {
 }
 
 fn is_lost(node: Node<'_>) -> bool {
-    node.condition("Ready").is_some_and(|ready| ready.status() != "True")
+    node.condition("Ready").is_some_and(|ready| ready.status_enum() != ConditionStatus::True)
 }
 
 /// The taint that evicts the pods of a lost node, if it has one.
 fn eviction_taint(node: Node<'_>) -> Option<Taint<'_>> {
     let mut taints = node.spec().taints().iter();
-    taints.find(|taint| taint.effect() == "NoExecute" && [NOT_READY, UNREACHABLE].contains(&taint.key()))
+    taints.find(|taint| {
+        taint.effect_enum() == TaintEffect::NoExecute && [NOT_READY, UNREACHABLE].contains(&taint.key())
+    })
 }
 
 fn is_counted(node: Node<'_>) -> bool {

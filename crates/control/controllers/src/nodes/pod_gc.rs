@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::Value;
-use apimachinery::views::corev1::{Node, Pod, PodMut};
+use apimachinery::views::corev1::{Node, Pod, PodMut, PodPhase};
 use reconciler::Part;
 use reconciler::prelude::*;
 
@@ -118,7 +118,7 @@ fn finished(limit: i32, context: &Context<'_>) -> Plan {
     }
     let mut finished: Vec<Pod<'_>> = context.cache.finished_pods().collect();
     finished.sort_by_key(|pod| {
-        let is_evicted = pod.status().phase() == "Failed" && pod.status().reason() == "Evicted";
+        let is_evicted = pod.status().phase_enum() == PodPhase::Failed && pod.status().reason() == "Evicted";
         (!is_evicted, pod.meta().creation_timestamp(), pod.meta().name())
     });
     finished.truncate(finished.len() - limit);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::views::corev1::{Node, Pod, Taint};
+use apimachinery::views::corev1::{Node, Pod, Taint, TaintEffect};
 use placement::tolerates;
 use reconciler::prelude::*;
 
@@ -104,7 +104,7 @@ fn event(pod: Pod<'_>, what: &str) -> Action {
 }
 
 fn evicting(node: Node<'_>) -> impl Iterator<Item = Taint<'_>> {
-    node.spec().taints().iter().filter(|taint| taint.effect() == "NoExecute")
+    node.spec().taints().iter().filter(|taint| taint.effect_enum() == TaintEffect::NoExecute)
 }
 
 /// Of each taint, the first toleration that matches counts.

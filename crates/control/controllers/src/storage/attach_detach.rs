@@ -12,7 +12,9 @@ use std::fmt::Write as _;
 
 use apimachinery::Value;
 use apimachinery::version::Release;
-use apimachinery::views::corev1::{Node, NodeMut, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use apimachinery::views::corev1::{
+    Node, NodeMut, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimPhase, Pod, Volume,
+};
 use apimachinery::views::storagev1::{CSIDriver, VolumeAttachment};
 use parking_lot::Mutex;
 use reconciler::prelude::*;
@@ -310,7 +312,8 @@ fn attachable<'a>(cache: &'a Cache, pod: Pod<'_>, source: Volume<'_>) -> Option<
     };
     let volume = cache.get::<PersistentVolume>("", claim.spec().volume_name())?;
     let driver = cache.get::<CSIDriver>("", volume.spec().csi().option()?.driver());
-    let is_bound = claim.status().phase() == "Bound" && volume.spec().claim_ref().uid() == claim.meta().uid();
+    let is_bound = claim.status().phase_enum() == PersistentVolumeClaimPhase::Bound
+        && volume.spec().claim_ref().uid() == claim.meta().uid();
     (is_bound && driver.is_none_or(|driver| driver.spec().attach_required() != Some(false))).then_some(volume)
 }
 

@@ -5,7 +5,8 @@
 
 use apimachinery::meta;
 use apimachinery::views::corev1::{
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatusMut, PersistentVolumeMut,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimPhase, PersistentVolumeClaimStatusMut,
+    PersistentVolumeMut,
 };
 use reconciler::Versions;
 use reconciler::prelude::*;
@@ -41,7 +42,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(claim) = cache.get::<PersistentVolumeClaim>(&key.namespace, &key.name) else { return plan };
     let Some(volume) = cache.get::<PersistentVolume>("", claim.spec().volume_name()) else { return plan };
     let wanted = storage(claim.spec().resources().requests());
-    if claim.status().phase() != "Bound" || volume.spec().claim_ref().uid() != claim.meta().uid() {
+    if claim.status().phase_enum() != PersistentVolumeClaimPhase::Bound
+        || volume.spec().claim_ref().uid() != claim.meta().uid()
+    {
         return plan;
     }
     let is_too_small = wanted > storage(claim.status().capacity());

@@ -14,8 +14,8 @@ mod reclaim;
 use apimachinery::quantity::Quantity;
 use apimachinery::views::Map;
 use apimachinery::views::corev1::{
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimMut, PersistentVolumeClaimStatusMut,
-    PersistentVolumeMut, Pod,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimMut, PersistentVolumeClaimPhase,
+    PersistentVolumeClaimStatusMut, PersistentVolumeMut, Pod,
 };
 use apimachinery::{Value, meta, views};
 use reconciler::prelude::*;
@@ -102,7 +102,10 @@ fn is_completed(claim: PersistentVolumeClaim<'_>) -> bool {
 /// claim comes first; after it comes a claim that was restored.
 fn may_take(cache: &Cache, volume: PersistentVolume<'_>, claim: PersistentVolumeClaim<'_>) -> bool {
     let rank = |claim: PersistentVolumeClaim<'_>| {
-        (is_completed(claim), is_completed(claim) && claim.status().phase() == "Bound")
+        (
+            is_completed(claim),
+            is_completed(claim) && claim.status().phase_enum() == PersistentVolumeClaimPhase::Bound,
+        )
     };
     cache.claims_naming(volume.meta().name()).all(|other| rank(other) <= rank(claim))
 }
@@ -181,8 +184,8 @@ fn plan_completed(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Pl
         }
         None => ("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"),
     };
-    match claim.status().phase() {
-        "Lost" => Plan::default(),
+    match claim.status().phase_enum() {
+        PersistentVolumeClaimPhase::Lost => Plan::default(),
         _ => unbound(claim, "Lost", Some(Action::warning(claim, reason, why.to_owned()))),
     }
 }
@@ -225,14 +228,14 @@ fn bound_status(claim: PersistentVolumeClaim<'_>, volume: PersistentVolume<'_>) 
     let mut fields = PersistentVolumeClaimStatusMut::of(&mut status);
     fields.access_modes().set_json(volume.spec().access_modes().json().clone());
     // After that, the capacity is that of the file system, which is expanded after the volume.
-    if claim.status().phase() != "Bound" {
+    if claim.status().phase_enum() != PersistentVolumeClaimPhase::Bound {
         fields.capacity().set_json(volume.spec().capacity().json().clone());
         let before = volume.meta().annotation(PRE_RESIZE_CAPACITY);
         if let Some(size) = before.filter(|size| Quantity::parse(size.trim()).is_ok()) {
             fields.capacity().insert("storage", size);
         }
     }
-    if claim.status().phase() == "Pending"
+    if claim.status().phase_enum() == PersistentVolumeClaimPhase::Pending
         && let Some(attributes) = volume.spec().volume_attributes_class_name()
     {
         fields.current_volume_attributes_class_name().set(attributes);

@@ -1,7 +1,7 @@
 //! Delays the deletion of a volume while it is bound. The API server adds the finalizer; where it is missing, it is
 //! added here. Source: upstream's `pvprotection`.
 
-use apimachinery::views::corev1::PersistentVolume;
+use apimachinery::views::corev1::{PersistentVolume, PersistentVolumePhase};
 use reconciler::prelude::*;
 
 const FINALIZER: &str = "kubernetes.io/pv-protection";
@@ -17,7 +17,9 @@ fn plan(context: &Context<'_>, key: &Key) -> Plan {
     let Some(volume) = context.cache.get::<PersistentVolume>("", &key.name) else { return Plan::default() };
     let changed = match (volume.is_terminating(), volume.meta().has_finalizer(FINALIZER)) {
         (false, false) => volume.with_finalizer(FINALIZER),
-        (true, true) if volume.status().phase() != "Bound" => volume.without_finalizer(FINALIZER),
+        (true, true) if volume.status().phase_enum() != PersistentVolumePhase::Bound => {
+            volume.without_finalizer(FINALIZER)
+        }
         _ => return Plan::default(),
     };
     Action::update(Kind::PersistentVolume, changed).into()

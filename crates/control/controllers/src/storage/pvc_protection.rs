@@ -7,7 +7,9 @@
 use std::time::Duration;
 
 use apimachinery::version::Release;
-use apimachinery::views::corev1::{PersistentVolumeClaim, PersistentVolumeClaimMut, Pod};
+use apimachinery::views::corev1::{
+    PersistentVolumeClaim, PersistentVolumeClaimMut, PersistentVolumeClaimPhase, Pod,
+};
 use apimachinery::{Value, meta};
 use kubeclient::{Client, Error, ListOptions};
 use reconciler::conditions;
@@ -68,7 +70,7 @@ fn report_use(context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {
     let is_user = |pod: Pod<'_>| !pod.has_stopped() && (names(pod, claim) || is_claim_of(claim, pod));
     let is_unused = !context.cache.pods_naming(&claim.key()).any(is_user);
     let is_shown = claim.condition(UNUSED).is_some() && claim.is_true(UNUSED) == is_unused;
-    if is_shown || claim.status().phase() != "Bound" {
+    if is_shown || claim.status().phase_enum() != PersistentVolumeClaimPhase::Bound {
         return Plan::default();
     }
     let (status, reason, message) = match is_unused {

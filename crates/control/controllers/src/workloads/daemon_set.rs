@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::views::appsv1::{DaemonSet, DaemonSetMut, DaemonSetStatusMut};
-use apimachinery::views::corev1::{Node, Pod, PodMut, PodSpec, PodTemplateSpec, Toleration};
+use apimachinery::views::corev1::{
+    Node, NodeSelectorOperator, Pod, PodMut, PodPhase, PodSpec, PodTemplateSpec, Toleration,
+};
 use apimachinery::{Value, meta};
 use placement::{NodeSelector, tolerates};
 use reconciler::prelude::*;
@@ -43,7 +45,8 @@ impl Controller for DaemonSetController {
     fn affected(&mut self, cache: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
         // A pod that has failed is gone at once, unless a finalizer keeps it.
         let is_kept = |pod: Pod<'_>| pod.meta().finalizers().next().is_some();
-        if let Some(pod) = change.of::<Pod>().filter(|pod| pod.latest.status().phase() == "Failed")
+        if let Some(pod) =
+            change.of::<Pod>().filter(|pod| pod.latest.status().phase_enum() == PodPhase::Failed)
             && pod.new.map_or(!is_kept(pod.latest), |new| is_kept(new) && pod.differs(Pod::is_terminating))
             && let Some(owner) = pod.old.and_then(|old| old.meta().controller())
             && let Some(set) = cache.get::<DaemonSet>(change.meta().namespace(), owner.name)
@@ -200,7 +203,8 @@ fn node_of(pod: Pod<'_>) -> &str {
         .required_during_scheduling_ignored_during_execution()
         .node_selector_terms();
     let fields = terms.iter().flat_map(|term| term.match_fields());
-    let mut names = fields.filter(|field| field.key() == "metadata.name" && field.operator() == "In");
+    let mut names = fields
+        .filter(|field| field.key() == "metadata.name" && field.operator_enum() == NodeSelectorOperator::In);
     names
         .next()
         .filter(|field| field.values().len() == 1)
@@ -287,7 +291,7 @@ impl<'a> SetState<'a> {
             let (finished, running): (Vec<_>, Vec<_>) = living.partition(|pod| pod.is_finished());
             for pod in finished {
                 let left_ms = backoff.kept_until_ms(self.set, name).saturating_sub(self.now.ms);
-                if pod.status().phase() == "Failed" && left_ms > 0 {
+                if pod.status().phase_enum() == PodPhase::Failed && left_ms > 0 {
                     plan.wake_in_ms(left_ms);
                 } else if changes.pods.len() < BURST_MAX {
                     plan.push(self.report_end(pod, name));
@@ -305,8 +309,8 @@ impl<'a> SetState<'a> {
 
     fn report_end(&self, pod: Pod<'_>, node: &str) -> Action {
         let what = format!("daemon pod {}/{} on node {node}", pod.meta().namespace(), pod.meta().name());
-        match pod.status().phase() {
-            "Failed" => Action::warning(
+        match pod.status().phase_enum() {
+            PodPhase::Failed => Action::warning(
                 self.set,
                 "FailedDaemonPod",
                 format!("Found failed {what}, will try to kill it"),

@@ -13,7 +13,9 @@ mod status;
 
 use apimachinery::equality::Quantities;
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::appsv1::{Deployment, DeploymentMut, ReplicaSet, ReplicaSetMut};
+use apimachinery::views::appsv1::{
+    Deployment, DeploymentMut, DeploymentStrategyType, ReplicaSet, ReplicaSetMut,
+};
 use apimachinery::views::corev1::{Pod, PodTemplateSpec};
 use apimachinery::{Value, meta};
 use reconciler::Verb;
@@ -94,7 +96,7 @@ impl<'a> Rollout<'a> {
 }
 
 fn is_recreated(deployment: Deployment<'_>) -> bool {
-    deployment.spec().strategy().type_() == "Recreate"
+    deployment.spec().strategy().type_enum() == DeploymentStrategyType::Recreate
 }
 
 /// Desired replicas of a set.

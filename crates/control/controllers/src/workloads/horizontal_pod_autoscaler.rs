@@ -17,7 +17,9 @@ use std::time::Duration;
 use apimachinery::selector::LabelSelector;
 use apimachinery::version::Release;
 use apimachinery::views::autoscalingv1::{Scale, ScaleMut};
-use apimachinery::views::autoscalingv2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatusMut};
+use apimachinery::views::autoscalingv2::{
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerStatusMut, MetricSourceType,
+};
 use apimachinery::views::corev1::Pod;
 use apimachinery::{Value, meta};
 use kubeclient::{Api, ApiResource, Client, Error, EventRecorder, EventType, Served};
@@ -447,7 +449,11 @@ impl Evaluation {
 }
 
 fn has_metrics_without_pods(scaler: HorizontalPodAutoscaler<'_>) -> bool {
-    scaler.spec().metrics().iter().any(|metric| matches!(metric.type_(), "Object" | "External"))
+    scaler
+        .spec()
+        .metrics()
+        .iter()
+        .any(|metric| matches!(metric.type_enum(), MetricSourceType::Object | MetricSourceType::External))
 }
 
 /// Updates a Scale. Its version also changes with the target's status, so it is read again after a conflict.

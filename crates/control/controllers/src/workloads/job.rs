@@ -22,8 +22,11 @@ mod tally;
 use std::collections::BTreeSet;
 
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::batchv1::{Job, JobCondition, JobConditionMut, JobStatus, JobStatusMut};
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::batchv1::{
+    CompletionMode, Job, JobCondition, JobConditionMut, JobConditionType, JobStatus, JobStatusMut,
+    PodReplacementPolicy,
+};
+use apimachinery::views::corev1::{ConditionStatus, Pod, PodPhase};
 use apimachinery::{Value, meta};
 use reconciler::prelude::*;
 use reconciler::{Verb, conditions};
@@ -83,8 +86,10 @@ pub(super) fn end_of(job: Job<'_>) -> Option<JobCondition<'_>> {
 
 fn end_in(status: JobStatus<'_>) -> Option<JobCondition<'_>> {
     let mut conditions = status.conditions().iter();
-    conditions
-        .find(|condition| matches!(condition.type_(), "Complete" | "Failed") && condition.status() == "True")
+    conditions.find(|condition| {
+        matches!(condition.type_enum(), JobConditionType::Complete | JobConditionType::Failed)
+            && condition.status_enum() == ConditionStatus::True
+    })
 }
 
 pub(super) fn has_ended(job: Job<'_>) -> bool {
@@ -92,7 +97,7 @@ pub(super) fn has_ended(job: Job<'_>) -> bool {
 }
 
 fn is_indexed(job: Job<'_>) -> bool {
-    job.spec().completion_mode() == Some("Indexed")
+    job.spec().completion_mode_enum() == CompletionMode::Indexed
 }
 
 /// `None` unless the pod has one of the indexes of the job.
@@ -108,15 +113,16 @@ fn counts(job: Job<'_>, pod: Pod<'_>) -> bool {
 
 /// Whether a terminating pod has not failed, and is not replaced, before it has ended.
 fn waits_for_terminating(job: Job<'_>) -> bool {
-    job.spec().pod_replacement_policy() == Some("Failed") || job.spec().pod_failure_policy().is_set()
+    job.spec().pod_replacement_policy_enum() == PodReplacementPolicy::Failed
+        || job.spec().pod_failure_policy().is_set()
 }
 
 fn has_failed(job: Job<'_>, pod: Pod<'_>) -> bool {
-    pod.status().phase() == "Failed" || is_stopping(pod) && !waits_for_terminating(job)
+    pod.status().phase_enum() == PodPhase::Failed || is_stopping(pod) && !waits_for_terminating(job)
 }
 
 fn has_succeeded(pod: Pod<'_>) -> bool {
-    pod.status().phase() == "Succeeded"
+    pod.status().phase_enum() == PodPhase::Succeeded
 }
 
 /// Being deleted, but still running.
@@ -303,7 +309,7 @@ impl<'a> JobState<'a> {
 
     fn report_end(&self, status: JobStatus<'_>) -> Vec<Action> {
         let Some(end) = end_in(status) else { return Vec::new() };
-        if end.type_() == "Failed" {
+        if end.type_enum() == JobConditionType::Failed {
             return vec![Action::warning(self.job, end.reason().to_owned(), end.message().to_owned())];
         }
         let too_many =

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use apimachinery::views::corev1::{ContainerStatus, Pod};
+use apimachinery::views::corev1::{ContainerRestartPolicy, ContainerStatus, Pod, PodPhase};
 use reconciler::prelude::*;
 
 /// The time since which the pod has been ready. A ready pod may lack it.
@@ -31,8 +31,11 @@ pub(super) fn next_available_in_s(
 
 /// The statuses of init containers that keep running beside the others.
 pub(super) fn sidecar_statuses<'a>(pod: Pod<'a>) -> impl Iterator<Item = ContainerStatus<'a>> {
-    let sidecars =
-        pod.spec().init_containers().iter().filter(|known| known.restart_policy() == Some("Always"));
+    let sidecars = pod
+        .spec()
+        .init_containers()
+        .iter()
+        .filter(|known| known.restart_policy_enum() == ContainerRestartPolicy::Always);
     let names: BTreeSet<&str> = sidecars.map(|sidecar| sidecar.name()).collect();
     pod.status().init_container_statuses().iter().filter(move |status| names.contains(status.name()))
 }
@@ -40,9 +43,9 @@ pub(super) fn sidecar_statuses<'a>(pod: Pod<'a>) -> impl Iterator<Item = Contain
 /// Sorts pods in the order of deletion. Of pods in the same state, those with the lowest `worth` go first. Source:
 /// upstream's `ActivePods` and `ActivePodsWithRanks`.
 pub(super) fn sort_for_deletion<W: Ord>(pods: &mut [Pod<'_>], worth: impl Fn(Pod<'_>) -> W) {
-    let phase = |pod: Pod<'_>| match pod.status().phase() {
-        "Running" => 2,
-        "Unknown" => 1,
+    let phase = |pod: Pod<'_>| match pod.status().phase_enum() {
+        PodPhase::Running => 2,
+        PodPhase::Unknown => 1,
         _ => 0,
     };
     let newest_first = |time_s: Option<i64>| time_s.map_or(i64::MIN, |time_s| -time_s);

@@ -13,8 +13,10 @@ use std::ops::Range;
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::version::Release;
-use apimachinery::views::appsv1::{ControllerRevision, StatefulSet, StatefulSetMut};
-use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
+use apimachinery::views::appsv1::{
+    ControllerRevision, PodManagementPolicyType, StatefulSet, StatefulSetMut, StatefulSetUpdateStrategyType,
+};
+use apimachinery::views::corev1::{PersistentVolumeClaim, Pod, PodPhase, PodTemplateSpec};
 use apimachinery::{Value, meta};
 use reconciler::Verb;
 use reconciler::prelude::*;
@@ -213,7 +215,7 @@ impl<'a> SetState<'a> {
     }
 
     fn is_ordered(&self) -> bool {
-        self.set.spec().pod_management_policy() != "Parallel"
+        self.set.spec().pod_management_policy_enum() != PodManagementPolicyType::Parallel
     }
 
     fn is_available(&self, pod: Pod<'_>) -> bool {
@@ -221,7 +223,7 @@ impl<'a> SetState<'a> {
     }
 
     fn is_healthy(&self, pod: Pod<'_>) -> bool {
-        pod.status().phase() == "Running" && self.is_available(pod)
+        pod.status().phase_enum() == PodPhase::Running && self.is_available(pod)
     }
 
     /// `Create Pod web-0 in StatefulSet web`
@@ -333,7 +335,7 @@ impl<'a> SetState<'a> {
             return Progress::Waits;
         }
         let (is_pending, waits) =
-            (pod.status().phase() == "Pending", self.is_ordered() && !self.is_healthy(pod));
+            (pod.status().phase_enum() == PodPhase::Pending, self.is_ordered() && !self.is_healthy(pod));
         let repaired = self.identity.repaired_pod(ordinal, pod).filter(|_| !waits);
         if is_pending
             || repaired.as_ref().is_some_and(|repaired| !Pod::of(repaired).spec().is_same(pod.spec()))
@@ -366,7 +368,7 @@ impl<'a> SetState<'a> {
     fn revision_for(&self, ordinal: i64) -> ControllerRevision<'a> {
         let strategy = self.set.spec().update_strategy();
         let not_updated = match strategy.rolling_update().option() {
-            _ if strategy.type_() == "OnDelete" => 0,
+            _ if strategy.type_enum() == StatefulSetUpdateStrategyType::OnDelete => 0,
             Some(rolling) => rolling.partition().unwrap_or(0),
             None => self.set.status().current_replicas(),
         };
@@ -405,7 +407,7 @@ impl<'a> SetState<'a> {
     /// The next pods of older revisions to replace, from the highest ordinal down to the partition.
     fn outdated_pods(&self) -> Vec<Pod<'a>> {
         let strategy = self.set.spec().update_strategy();
-        if strategy.type_() == "OnDelete" {
+        if strategy.type_enum() == StatefulSetUpdateStrategyType::OnDelete {
             return Vec::new();
         }
         let first = self.wanted.start.saturating_add(strategy.rolling_update().partition().unwrap_or(0));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use apimachinery::Value;
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{ContainerRestartPolicy, Pod};
 
 use super::terms::{label_in, owner_in};
 use super::{Entry, Store, view};
@@ -38,7 +38,10 @@ impl Facts {
     pub(super) fn of(pod: Pod<'_>) -> Facts {
         let (spec, status) = (pod.spec(), pod.status());
         let parse = |text: &str| text.parse().ok().map(|address: IpAddr| address.to_canonical());
-        let sidecars = spec.init_containers().iter().filter(|init| init.restart_policy() == Some("Always"));
+        let sidecars = spec
+            .init_containers()
+            .iter()
+            .filter(|init| init.restart_policy_enum() == ContainerRestartPolicy::Always);
         let ports = spec.containers().iter().chain(sidecars).flat_map(|container| container.ports());
         Facts {
             uid: pod.meta().uid().into(),

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use apimachinery::meta;
 use apimachinery::selector::LabelSelector;
+use apimachinery::views::corev1::PodPhase;
+use apimachinery::views::policyv1::UnhealthyPodEvictionPolicyType;
 use apimachinery::views::{View, corev1, policyv1};
 
 use super::BudgetOutcome;
@@ -52,7 +54,8 @@ impl Budgets {
                     blocked: 0,
                 },
                 is_frozen: has_failed || status.expected_pods() == 0,
-                evicts_unready: spec.unhealthy_pod_eviction_policy() == Some("AlwaysAllow"),
+                evicts_unready: spec.unhealthy_pod_eviction_policy_enum()
+                    == UnhealthyPodEvictionPolicyType::AlwaysAllow,
             });
         }
         budgets
@@ -68,7 +71,7 @@ impl Budgets {
         let budgets: Vec<&mut Budget> = self.of(pod).collect();
         let first = budgets.first()?;
         let object = pod.whole();
-        if corev1::Pod::of(&object).status().phase() == "Pending" {
+        if corev1::Pod::of(&object).status().phase_enum() == PodPhase::Pending {
             return None;
         }
         if budgets.len() > 1 {

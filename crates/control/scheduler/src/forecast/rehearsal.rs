@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use apimachinery::version::Release;
+use apimachinery::views::appsv1::PodManagementPolicyType;
 use apimachinery::views::{View, ViewMut, appsv1, corev1};
 use apimachinery::{Value, meta};
 use kubeclient::ObjectText;
@@ -322,7 +323,8 @@ pub(super) fn demands(pod: &Pod) -> u64 {
 }
 
 pub(super) fn is_ordered(stateful_set: &Value) -> bool {
-    appsv1::StatefulSet::of(stateful_set).spec().pod_management_policy() != "Parallel"
+    appsv1::StatefulSet::of(stateful_set).spec().pod_management_policy_enum()
+        != PodManagementPolicyType::Parallel
 }
 
 /// Of a pod of a StatefulSet.

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use apimachinery::views::batchv1::JobConditionType;
+use apimachinery::views::corev1::ConditionStatus;
 use apimachinery::views::{View, ViewMut, appsv1, batchv1, corev1};
 use apimachinery::{Value, meta};
 use serde_json::json;
@@ -82,7 +84,8 @@ impl Shape {
             ("batch", "Job") => {
                 let (spec, status) = (batchv1::Job::of(object).spec(), batchv1::Job::of(object).status());
                 let ends = |it: batchv1::JobCondition<'_>| {
-                    matches!(it.type_(), "Complete" | "Failed") && it.status() == "True"
+                    matches!(it.type_enum(), JobConditionType::Complete | JobConditionType::Failed)
+                        && it.status_enum() == ConditionStatus::True
                 };
                 match status.conditions().iter().any(ends) {
                     true => Shape::Replicas { count: 0, is_set: false },

@@ -3,6 +3,7 @@
 //! Source: Kubernetes 1.36 component-helpers `nodedeclaredfeatures/features`, those that matter to scheduling.
 
 use apimachinery::views::corev1;
+use apimachinery::views::corev1::ContainerRestartRuleAction;
 
 use crate::cluster::Cluster;
 use crate::events::Event;
@@ -24,7 +25,7 @@ fn needed(pod: &Pod) -> Vec<&'static str> {
     let containers = spec.containers().iter().chain(spec.init_containers());
     let mut rules = containers.flat_map(corev1::Container::restart_policy_rules);
     let mut needed = Vec::new();
-    if rules.any(|rule| rule.action() == "RestartAllContainers") {
+    if rules.any(|rule| rule.action_enum() == ContainerRestartRuleAction::RestartAllContainers) {
         needed.push("RestartAllContainersOnContainerExits");
     }
     if spec.host_network() && spec.host_users() == Some(false) {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::version::Release;
+use apimachinery::views::corev1::PodConditionType;
 use apimachinery::views::{View, corev1};
 
 use super::{ResourceList, Resources, is_sidecar};
@@ -32,7 +33,10 @@ pub(super) struct Resize<'a> {
 impl<'a> Resize<'a> {
     pub(super) fn of(pod: corev1::Pod<'a>, release: Release) -> Resize<'a> {
         let status = pod.status();
-        let pending = status.conditions().iter().find(|condition| condition.type_() == "PodResizePending");
+        let pending = status
+            .conditions()
+            .iter()
+            .find(|condition| condition.type_enum() == PodConditionType::PodResizePending);
         let is_infeasible = pending.is_some_and(|condition| condition.reason() == "Infeasible");
         let statuses = status.container_statuses().iter().chain(status.init_container_statuses());
         let mut statuses: BTreeMap<&str, _> = statuses.map(|status| (status.name(), status)).collect();

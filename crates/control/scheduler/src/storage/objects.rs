@@ -7,6 +7,7 @@ use std::sync::Arc;
 use apimachinery::Value;
 use apimachinery::quantity::Quantity;
 use apimachinery::selector::LabelSelector;
+use apimachinery::views::corev1::{PersistentVolumeClaimPhase, PersistentVolumePhase};
 use apimachinery::views::{self, Map, View, corev1, storagev1};
 use placement::NodeSelector;
 
@@ -93,7 +94,7 @@ impl Claim {
             class: meta.annotation(CLASS_ANNOTATION).or(spec.storage_class_name()).unwrap_or("").to_owned(),
             volume: spec.volume_name().to_owned(),
             bound: !spec.volume_name().is_empty() && meta.annotation(BIND_COMPLETED).is_some(),
-            lost: claim.status().phase() == "Lost",
+            lost: claim.status().phase_enum() == PersistentVolumeClaimPhase::Lost,
             deleting: meta.deletion_timestamp().is_some(),
             access_modes: spec.access_modes().iter().map(str::to_owned).collect(),
             request_bytes: storage_bytes(spec.resources().requests()),
@@ -135,7 +136,7 @@ impl Volume {
                 .volume_attributes_class_name()
                 .map(str::to_owned)
                 .filter(|name| !name.is_empty()),
-            available: volume.status().phase() == "Available",
+            available: volume.status().phase_enum() == PersistentVolumePhase::Available,
             deleting: meta.deletion_timestamp().is_some(),
             nodes: NodeSelector::of(spec.node_affinity().required()),
             labels: labels_of(object),

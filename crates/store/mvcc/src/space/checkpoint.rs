@@ -1,7 +1,8 @@
 //! Checkpoints of the index, so that a start reads only the records that are newer.
 //!
 //! A checkpoint has the states up to its revision, the keys of leases, and the garbage that a compaction has collected
-//! and not deleted yet. It is written in slices while writes go on. Format: docs/internals/formats.md, "Index checkpoint".
+//! and not deleted yet. It is written in slices while writes go on. Format: docs/internals/formats.md, "Index
+//! checkpoint".
 //!
 //! Invariants:
 //! - Physical compaction waits while a checkpoint is written. So once the rows up to its last slice are in the state

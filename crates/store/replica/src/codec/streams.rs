@@ -1,4 +1,5 @@
-//! Tickets of direct streams, and the answers on a stream with a snapshot; see docs/internals/formats.md (`## Peer messages`).
+//! Tickets of direct streams, and the answers on a stream with a snapshot; see docs/internals/formats.md (`## Peer
+//! messages`).
 
 use bytes::{BufMut, Bytes};
 

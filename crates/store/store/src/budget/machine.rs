@@ -9,4 +9,3 @@ const MEMORY_BYTES_UNKNOWN: usize = 4 << 30;
 pub(crate) fn default_limit_bytes() -> usize {
     (platform::memory_limit_bytes().unwrap_or(MEMORY_BYTES_UNKNOWN) / 2).max(super::LIMIT_BYTES_MIN)
 }
-

@@ -12,8 +12,8 @@ use crate::strategy::{Context, Options, Status, Strategy, Subresource};
 use crate::structural::definition::compound_set_items;
 use crate::structural::definition::unknown_formats;
 use crate::views::apiextensionsv1::{
-    CustomResourceDefinition, CustomResourceDefinitionAt, CustomResourceDefinitionMut,
-    CustomResourceDefinitionStatusMut,
+    ConditionStatus, CustomResourceDefinition, CustomResourceDefinitionAt,
+    CustomResourceDefinitionConditionType, CustomResourceDefinitionMut, CustomResourceDefinitionStatusMut,
 };
 use crate::views::{View, ViewMut};
 use crate::{Value, printer, structural, time};
@@ -74,8 +74,12 @@ impl<'a> Strategy<'a> for CustomResourceDefinitionStrategy {
 
     fn prepare_delete(mut definition: CustomResourceDefinitionMut<'_>, now_s: i64) {
         let conditions = definition.view().status().conditions();
-        let index = conditions.iter().position(|condition| condition.type_() == "Terminating");
-        let known = index.and_then(|index| conditions.get(index)).filter(|known| known.status() == "True");
+        let index = conditions.iter().position(|condition| {
+            condition.type_enum() == CustomResourceDefinitionConditionType::Terminating
+        });
+        let known = index
+            .and_then(|index| conditions.get(index))
+            .filter(|known| known.status_enum() == ConditionStatus::True);
         let since = known.map_or_else(
             || time::format_s(now_s).into(),
             |known| known.last_transition_time().json().clone(),

@@ -4,7 +4,9 @@ use crate::Value;
 use crate::printer::{self, Column, NAME, NAME_AND_CREATED_AT, boolean, cells, column, wide};
 use crate::strategy::erased::Table;
 use crate::views::View;
-use crate::views::apiextensionsv1::CustomResourceDefinition;
+use crate::views::apiextensionsv1::{
+    ConditionStatus, CustomResourceDefinition, CustomResourceDefinitionConditionType,
+};
 
 const COLUMNS: &[Column<'static>] = &[
     NAME,
@@ -39,6 +41,7 @@ fn row(definition: &Value) -> Vec<Value> {
             .status()
             .conditions()
             .iter()
-            .any(|each| each.type_() == "Established" && each.status() == "True"),
+            .any(|each| each.type_enum() == CustomResourceDefinitionConditionType::Established
+                && each.status_enum() == ConditionStatus::True),
     ]
 }

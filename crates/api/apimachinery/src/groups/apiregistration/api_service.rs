@@ -5,7 +5,10 @@ use serde_json::json;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{MetadataField, Options, Status, Strategy, Subresource};
-use crate::views::apiregistrationv1::{APIService, APIServiceAt, APIServiceStatusMut, ServiceReferenceMut};
+use crate::views::apiregistrationv1::{
+    APIService, APIServiceAt, APIServiceConditionType, APIServiceStatusMut, ConditionStatus,
+    ServiceReferenceMut,
+};
 use crate::views::{View, ViewMut};
 use crate::{Value, names};
 
@@ -87,12 +90,16 @@ impl<'a> Strategy<'a> for APIServiceStrategy {
             .service()
             .option()
             .map(|service| format!("{}/{}", service.namespace(), service.name()));
-        let available =
-            match api.status().conditions().iter().find(|condition| condition.type_() == "Available") {
-                Some(condition) if condition.status() == "True" => "True".to_owned(),
-                Some(condition) => format!("{} ({})", condition.status(), condition.reason()),
-                None => "Unknown".to_owned(),
-            };
+        let available = match api
+            .status()
+            .conditions()
+            .iter()
+            .find(|condition| condition.type_enum() == APIServiceConditionType::Available)
+        {
+            Some(condition) if condition.status_enum() == ConditionStatus::True => "True".to_owned(),
+            Some(condition) => format!("{} ({})", condition.status(), condition.reason()),
+            None => "Unknown".to_owned(),
+        };
         cells![api.metadata().name(), service.as_deref().unwrap_or("Local"), available, now.age(api)]
     }
 }

@@ -11,7 +11,7 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column, integer};
 use crate::strategy::{Context, Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::appsv1::{
     DaemonSet, DaemonSetAt, DaemonSetMut, DaemonSetSpecMut, DaemonSetUpdateStrategyMut,
-    RollingUpdateDaemonSetMut,
+    DaemonSetUpdateStrategyType, RollingUpdateDaemonSetMut,
 };
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, printer};
@@ -166,7 +166,7 @@ impl Subresource<'_, Status> for DaemonSetStrategy {
 
 fn default_strategy(mut strategy: DaemonSetUpdateStrategyMut<'_>) {
     strategy.type_().set_default("RollingUpdate");
-    if strategy.view().type_() == "RollingUpdate" {
+    if strategy.view().type_enum() == DaemonSetUpdateStrategyType::RollingUpdate {
         strategy.rolling_update().max_unavailable().set_default(1);
     }
 }

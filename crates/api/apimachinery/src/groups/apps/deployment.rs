@@ -13,7 +13,7 @@ use crate::strategy::{
     Generation, MetadataField, Options, PrefixCheck, Scalable, Status, Strategy, Subresource,
 };
 use crate::views::appsv1::{
-    Deployment, DeploymentAt, DeploymentMut, DeploymentSpecMut, DeploymentStrategyMut,
+    Deployment, DeploymentAt, DeploymentMut, DeploymentSpecMut, DeploymentStrategyMut, DeploymentStrategyType,
 };
 use crate::views::{Fill, ViewMut};
 
@@ -150,7 +150,7 @@ impl Scalable<'_> for DeploymentStrategy {
 
 fn default_strategy(mut strategy: DeploymentStrategyMut<'_>) {
     strategy.type_().set_default("RollingUpdate");
-    if strategy.view().type_() == "RollingUpdate" {
+    if strategy.view().type_enum() == DeploymentStrategyType::RollingUpdate {
         strategy.rolling_update().max_surge().set_default("25%");
         strategy.rolling_update().max_unavailable().set_default("25%");
     }

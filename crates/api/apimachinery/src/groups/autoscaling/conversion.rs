@@ -11,8 +11,8 @@ use crate::schema::Schema;
 use crate::strategy::Conversion;
 use crate::views::autoscalingv2::{
     HPAScalingRules, HorizontalPodAutoscalerBehavior, HorizontalPodAutoscalerCondition,
-    HorizontalPodAutoscalerMut, HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec,
-    MetricStatus,
+    HorizontalPodAutoscalerMut, HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSourceType,
+    MetricSpec, MetricStatus,
 };
 use crate::views::metav1::LabelSelector;
 use crate::views::{List, View, ViewMut, autoscalingv1};
@@ -138,11 +138,11 @@ fn to_v1(mut object: Value) -> Value {
     let (current, conditions) = (v2.status().current_metrics().remove(), v2.status().conditions().remove());
     let (targets, current) = (List::<MetricSpec>::of(&targets), List::<MetricStatus>::of(&current));
     let cpu_target = |metric: MetricSpec<'_>| {
-        let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+        let is_cpu = metric.type_enum() == MetricSourceType::Resource && metric.resource().name() == "cpu";
         metric.resource().target().average_utilization().filter(|_| is_cpu)
     };
     let cpu_use = |metric: MetricStatus<'_>| {
-        let is_cpu = metric.type_() == "Resource" && metric.resource().name() == "cpu";
+        let is_cpu = metric.type_enum() == MetricSourceType::Resource && metric.resource().name() == "cpu";
         metric.resource().current().average_utilization().filter(|_| is_cpu)
     };
     let others = targets.iter().filter(|metric| cpu_target(*metric).is_none());

@@ -9,7 +9,7 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::autoscalingv2::{
     HPAScalingRulesAt, HorizontalPodAutoscaler, HorizontalPodAutoscalerAt, HorizontalPodAutoscalerSpecMut,
-    MetricSpec,
+    MetricSourceType, MetricSpec,
 };
 use crate::views::{Fill, ViewMut, autoscalingv1};
 
@@ -56,7 +56,9 @@ impl<'a> Strategy<'a> for HorizontalPodAutoscalerStrategy {
         let target = spec.scale_target_ref();
         metrics::reference(target, target.kind().text() == "ReplicationController");
         spec.metrics().iter().for_each(metrics::validate);
-        let needs_no_pods = |metric: MetricSpec<'_>| matches!(metric.type_(), "Object" | "External");
+        let needs_no_pods = |metric: MetricSpec<'_>| {
+            matches!(metric.type_enum(), MetricSourceType::Object | MetricSourceType::External)
+        };
         if least.view() == Some(0) && !spec.metrics().view().iter().any(needs_no_pods) {
             spec.metrics().forbidden(
                 "must specify at least one Object or External metric to support scaling to zero replicas",

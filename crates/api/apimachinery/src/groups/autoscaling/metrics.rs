@@ -5,8 +5,8 @@ use serde_json::json;
 use crate::groups::core::resources;
 use crate::views::autoscalingv2::{
     ContainerResourceMetricSourceAt, CrossVersionObjectReferenceAt, ExternalMetricSourceAt,
-    MetricIdentifierAt, MetricSpec, MetricSpecAt, MetricStatus, MetricTarget, MetricTargetAt,
-    MetricValueStatus, ObjectMetricSourceAt, PodsMetricSourceAt,
+    MetricIdentifierAt, MetricSourceType, MetricSpec, MetricSpecAt, MetricStatus, MetricTarget,
+    MetricTargetAt, MetricValueStatus, ObjectMetricSourceAt, PodsMetricSourceAt,
 };
 use crate::views::{List, View};
 use crate::{Value, names, printer, views};
@@ -170,12 +170,16 @@ fn metric_text(spec: MetricSpec<'_>, status: MetricStatus<'_>) -> String {
         format!("{name}: {current}/{}", percent(target.average_utilization(), "<auto>"))
     };
     let (resource, container) = (spec.resource(), spec.container_resource());
-    match spec.type_() {
-        "External" => of_value(spec.external().target(), status.external().current()),
-        "Object" => of_value(spec.object().target(), status.object().current()),
-        "Pods" => ratio(status.pods().current().average_value(), spec.pods().target().average_value()),
-        "Resource" => of_resource(resource.name(), resource.target(), status.resource().current()),
-        "ContainerResource" => {
+    match spec.type_enum() {
+        MetricSourceType::External => of_value(spec.external().target(), status.external().current()),
+        MetricSourceType::Object => of_value(spec.object().target(), status.object().current()),
+        MetricSourceType::Pods => {
+            ratio(status.pods().current().average_value(), spec.pods().target().average_value())
+        }
+        MetricSourceType::Resource => {
+            of_resource(resource.name(), resource.target(), status.resource().current())
+        }
+        MetricSourceType::ContainerResource => {
             of_resource(container.name(), container.target(), status.container_resource().current())
         }
         _ => "<unknown type>".to_owned(),

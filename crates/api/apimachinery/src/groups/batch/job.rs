@@ -14,7 +14,7 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource};
 use crate::views::batchv1::{Job, JobAt, JobMut, JobSpecAt, PodFailurePolicyOnPodConditionsPatternMut};
 use crate::views::corev1::{
-    Container, ContainerMut, PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut,
+    ConditionStatus, Container, ContainerMut, PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut,
 };
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names, selector, time};
@@ -138,7 +138,7 @@ impl<'a> Strategy<'a> for JobStrategy {
             job.status().start_time().unix_s().map(|start_s| time::human_duration(end_s - start_s));
         let holds = |type_: &&str| {
             let condition = job.status().conditions().iter().find(|condition| condition.type_() == *type_);
-            condition.is_some_and(|condition| condition.status() == "True")
+            condition.is_some_and(|condition| condition.status_enum() == ConditionStatus::True)
         };
         let state = ["Complete", "Failed"]
             .into_iter()

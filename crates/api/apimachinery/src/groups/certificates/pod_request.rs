@@ -11,6 +11,7 @@ use crate::strategy::{MetadataField, Options, PrefixCheck, Status, Strategy, Sub
 use crate::views::certificatesv1::{
     PodCertificateRequest, PodCertificateRequestAt, PodCertificateRequestSpecMut,
 };
+use crate::views::metav1::ConditionStatus;
 use crate::{Value, names};
 
 const ANSWERS: &[&str] = &[ISSUED, "Denied", "Failed"];
@@ -102,7 +103,7 @@ impl Subresource<'_, Status> for PodCertificateRequestStrategy {
             answers += 1;
             let why = r#"There may be at most one condition with type "Issued", "Denied", or "Failed""#;
             status.report((answers > 1).then(|| FieldError::invalid(&field, type_, why)));
-            if condition.status() != "True" {
+            if condition.status_enum() != ConditionStatus::True {
                 status.report([FieldError::not_supported(
                     &place.child("status"),
                     condition.status(),

@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-pub(super) use crate::pem::blocks;
+pub(super) use crate::pem::{Block, blocks};
 use crate::views::certificatesv1::CertificateSigningRequest;
 
 #[derive(Debug, thiserror::Error)]

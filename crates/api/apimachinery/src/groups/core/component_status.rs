@@ -3,7 +3,7 @@
 use crate::Value;
 use crate::printer::{Column, NAME, Now, cells, column};
 use crate::strategy::{Options, Strategy};
-use crate::views::corev1::{ComponentStatus, ComponentStatusAt};
+use crate::views::corev1::{ComponentConditionType, ComponentStatus, ComponentStatusAt, ConditionStatus};
 
 pub(crate) struct ComponentStatusStrategy;
 
@@ -26,11 +26,14 @@ impl<'a> Strategy<'a> for ComponentStatusStrategy {
 
     fn cells(component: ComponentStatus<'_>, _now: Now) -> Vec<Value> {
         let name = component.metadata().name();
-        let Some(healthy) = component.conditions().iter().find(|condition| condition.type_() == "Healthy")
+        let Some(healthy) = component
+            .conditions()
+            .iter()
+            .find(|condition| condition.type_enum() == ComponentConditionType::Healthy)
         else {
             return cells![name, "Unknown", "", ""];
         };
-        let status = if healthy.status() == "True" { "Healthy" } else { "Unhealthy" };
+        let status = if healthy.status_enum() == ConditionStatus::True { "Healthy" } else { "Unhealthy" };
         cells![name, status, healthy.message(), healthy.error()]
     }
 }

@@ -7,7 +7,7 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{Column, NAME_AND_CREATED_AT, Now};
 use crate::quantity::{Format, Quantity};
 use crate::strategy::{Options, Strategy};
-use crate::views::corev1::{LimitRange, LimitRangeAt, LimitRangeItemAt, LimitRangeItemMut};
+use crate::views::corev1::{LimitRange, LimitRangeAt, LimitRangeItemAt, LimitRangeItemMut, LimitType};
 use crate::views::{View, ViewMut};
 use crate::{Value, names, printer};
 
@@ -49,7 +49,7 @@ impl<'a> Strategy<'a> for LimitRangeStrategy {
 }
 
 fn default_item(mut item: LimitRangeItemMut<'_>) {
-    if item.view().type_() != "Container" {
+    if item.view().type_enum() != LimitType::Container {
         return;
     }
     let max = item.view().max().json().clone();

@@ -11,7 +11,9 @@ use crate::groups::core::pod::placement;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::status::quote;
 use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
-use crate::views::corev1::{Node, NodeAt, NodeMut, NodeSpecMut, NodeStatusMut, Taint};
+use crate::views::corev1::{
+    ConditionStatus, Node, NodeAt, NodeConditionType, NodeMut, NodeSpecMut, NodeStatusMut, Taint,
+};
 use crate::views::{Fill, List, ListAt, TextMapAt, TextsAt, View, ViewMut};
 use crate::{Value, names, printer};
 
@@ -107,8 +109,12 @@ impl<'a> Strategy<'a> for NodeStrategy {
 
     fn cells(node: Node<'_>, now: Now) -> Vec<Value> {
         let (status, info) = (node.status(), node.status().node_info());
-        let ready = match status.conditions().iter().find(|condition| condition.type_() == "Ready") {
-            Some(condition) if condition.status() == "True" => "Ready",
+        let ready = match status
+            .conditions()
+            .iter()
+            .find(|condition| condition.type_enum() == NodeConditionType::Ready)
+        {
+            Some(condition) if condition.status_enum() == ConditionStatus::True => "Ready",
             Some(_) => "NotReady",
             None => "Unknown",
         };

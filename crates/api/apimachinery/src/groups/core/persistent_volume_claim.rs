@@ -11,9 +11,10 @@ use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::quantity::{Format, Quantity};
 use crate::strategy::{Context, Options, Status, Strategy, Subresource, UpdateWarnings};
 use crate::views::corev1::{
-    PersistentVolumeClaim, PersistentVolumeClaimAt, PersistentVolumeClaimMut, PersistentVolumeClaimSpec,
-    PersistentVolumeClaimSpecAt, PersistentVolumeClaimSpecMut, PersistentVolumeClaimStatusMut,
-    ScopedResourceSelectorRequirement, TypedLocalObjectReferenceAt, TypedLocalObjectReferenceMut,
+    PersistentVolumeClaim, PersistentVolumeClaimAt, PersistentVolumeClaimMut, PersistentVolumeClaimPhase,
+    PersistentVolumeClaimSpec, PersistentVolumeClaimSpecAt, PersistentVolumeClaimSpecMut,
+    PersistentVolumeClaimStatusMut, ResourceQuotaScope, ScopedResourceSelectorRequirement,
+    TypedLocalObjectReferenceAt, TypedLocalObjectReferenceMut,
 };
 use crate::views::{Cursor, Fill, List, Map, TextMapAt, TextsAt, View, ViewMut};
 use crate::{Value, names, printer, views};
@@ -169,7 +170,7 @@ impl<'a> Strategy<'a> for PersistentVolumeClaimStrategy {
             claim.status().current_volume_attributes_class_name(),
             Some(claim.status().modify_volume_status().target_volume_attributes_class_name()),
         ];
-        scope.scope_name() == "VolumeAttributesClass"
+        scope.scope_name_enum() == ResourceQuotaScope::VolumeAttributesClass
             && resource_quota::selects(scope, classes.into_iter().flatten())
     }
 }
@@ -217,7 +218,7 @@ fn forbidden_changes(
     // Undo the allowed changes in a copy.
     let mut rest = claim.spec().json().clone();
     let mut undone = PersistentVolumeClaimSpecMut::of(&mut rest);
-    if claim.status().phase() == "Bound" {
+    if claim.status().phase_enum() == PersistentVolumeClaimPhase::Bound {
         undone.volume_attributes_class_name().set_json(old.volume_attributes_class_name().into());
         if let Some(size) =
             old.resources().requests().get("storage").filter(|_| undone.resources().requests().is_set())

@@ -32,7 +32,7 @@ use crate::strategy::{
     UpdateWarnings,
 };
 use crate::version::Release;
-use crate::views::corev1::{Pod, PodAt, PodMut, PodStatusMut, ScopedResourceSelectorRequirement};
+use crate::views::corev1::{Pod, PodAt, PodMut, PodPhase, PodStatusMut, ScopedResourceSelectorRequirement};
 use crate::views::{Fill, View, ViewMut};
 use crate::{Value, names};
 
@@ -103,9 +103,9 @@ impl<'a> Strategy<'a> for PodStrategy {
     }
 
     fn row_condition(pod: Pod<'_>) -> Option<Value> {
-        let (reason, message) = match pod.status().phase() {
-            "Succeeded" => ("Succeeded", "The pod has completed successfully."),
-            "Failed" => ("Failed", "The pod failed."),
+        let (reason, message) = match pod.status().phase_enum() {
+            PodPhase::Succeeded => ("Succeeded", "The pod has completed successfully."),
+            PodPhase::Failed => ("Failed", "The pod failed."),
             _ => return None,
         };
         Some(json!({"type": "Completed", "status": "True", "reason": reason, "message": message}))
@@ -205,7 +205,7 @@ fn is_mirror(pod: Pod<'_>) -> bool {
 }
 
 fn has_ended(pod: Pod<'_>) -> bool {
-    matches!(pod.status().phase(), "Failed" | "Succeeded")
+    matches!(pod.status().phase_enum(), PodPhase::Failed | PodPhase::Succeeded)
 }
 
 /// Validates a new pod.

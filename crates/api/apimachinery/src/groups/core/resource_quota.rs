@@ -8,7 +8,7 @@ use crate::checks::go;
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Options, PrefixCheck, Status, Strategy, Subresource};
 use crate::views::corev1::{
-    ResourceQuota, ResourceQuotaAt, ScopeSelectorAt, ScopedResourceSelectorRequirement,
+    ResourceQuota, ResourceQuotaAt, ScopeSelectorAt, ScopeSelectorOperator, ScopedResourceSelectorRequirement,
 };
 use crate::views::{Cursor, ResourceListAt};
 use crate::{Value, printer};
@@ -127,11 +127,11 @@ pub(super) fn selects<'a>(
 ) -> bool {
     let values: Vec<&str> = values.into_iter().filter(|value| !value.is_empty()).collect();
     let is_listed = |value: &&str| scope.values().contains(value);
-    match scope.operator() {
-        "In" => values.iter().any(is_listed),
-        "NotIn" => values.is_empty() || !values.iter().all(is_listed),
-        "Exists" => !values.is_empty(),
-        "DoesNotExist" => values.is_empty(),
+    match scope.operator_enum() {
+        ScopeSelectorOperator::In => values.iter().any(is_listed),
+        ScopeSelectorOperator::NotIn => values.is_empty() || !values.iter().all(is_listed),
+        ScopeSelectorOperator::Exists => !values.is_empty(),
+        ScopeSelectorOperator::DoesNotExist => values.is_empty(),
         _ => false,
     }
 }

@@ -13,7 +13,9 @@ use crate::checks::ip;
 use crate::defaulter::Defaulter;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::strategy::{Context, Options, PrefixCheck, Status, Strategy, Subresource, UpdateWarnings};
-use crate::views::corev1::{Service, ServiceAt, ServiceMut, ServiceSpec};
+use crate::views::corev1::{
+    Service, ServiceAt, ServiceExternalTrafficPolicy, ServiceMut, ServiceSpec, ServiceType,
+};
 use crate::views::{Cursor, ViewMut};
 use crate::{Value, names, printer};
 
@@ -58,7 +60,7 @@ impl<'a> Strategy<'a> for ServiceStrategy {
 
     fn prepare_update(mut service: ServiceMut<'_>, old: Service<'_>, _context: &Context<'_>) {
         allocated::prepare_update(service.spec(), old.spec());
-        if service.view().spec().type_() != "LoadBalancer" {
+        if service.view().spec().type_enum() != ServiceType::LoadBalancer {
             service.status().load_balancer().ingress().remove();
         }
     }
@@ -90,7 +92,7 @@ impl<'a> Strategy<'a> for ServiceStrategy {
 
     fn quota_usage(service: Service<'_>, _now_s: i64, used: &mut Amounts) {
         let spec = service.spec();
-        let is_balanced = spec.type_() == "LoadBalancer";
+        let is_balanced = spec.type_enum() == ServiceType::LoadBalancer;
         let counted =
             spec.ports().iter().filter(|port| needs_node_ports(spec) || is_balanced && port.node_port() != 0);
         used.set_count("services", 1);
@@ -128,7 +130,7 @@ impl Subresource<'_, Status> for ServiceStrategy {
 }
 
 pub fn needs_cluster_ip(spec: ServiceSpec<'_>) -> bool {
-    spec.type_() != "ExternalName"
+    spec.type_enum() != ServiceType::ExternalName
 }
 
 /// A Service that was stored before Kubernetes 1.20 has only `clusterIP`.
@@ -141,18 +143,20 @@ pub fn cluster_ips(spec: ServiceSpec<'_>) -> Vec<&str> {
 
 /// Whether the node ports that the Service names are reserved for it.
 pub fn is_on_nodes(spec: ServiceSpec<'_>) -> bool {
-    matches!(spec.type_(), "NodePort" | "LoadBalancer")
+    matches!(spec.type_enum(), ServiceType::NodePort | ServiceType::LoadBalancer)
 }
 
 /// Whether ports without a node port get one.
 pub fn needs_node_ports(spec: ServiceSpec<'_>) -> bool {
-    spec.type_() == "NodePort"
-        || spec.type_() == "LoadBalancer" && spec.allocate_load_balancer_node_ports() != Some(false)
+    spec.type_enum() == ServiceType::NodePort
+        || spec.type_enum() == ServiceType::LoadBalancer
+            && spec.allocate_load_balancer_node_ports() != Some(false)
 }
 
 /// Whether the service needs the port at which load balancers ask each node whether it has pods of the service.
 pub fn needs_health_check_port(spec: ServiceSpec<'_>) -> bool {
-    spec.type_() == "LoadBalancer" && spec.external_traffic_policy() == "Local"
+    spec.type_enum() == ServiceType::LoadBalancer
+        && spec.external_traffic_policy_enum() == ServiceExternalTrafficPolicy::Local
 }
 
 pub fn is_headless(spec: ServiceSpec<'_>) -> bool {
@@ -160,7 +164,7 @@ pub fn is_headless(spec: ServiceSpec<'_>) -> bool {
 }
 
 fn is_externally_accessible(spec: ServiceSpec<'_>) -> bool {
-    is_on_nodes(spec) || spec.type_() == "ClusterIP" && !spec.external_ips().is_empty()
+    is_on_nodes(spec) || spec.type_enum() == ServiceType::ClusterIP && !spec.external_ips().is_empty()
 }
 
 /// In the status of a Service or an Ingress.
@@ -180,15 +184,15 @@ pub(crate) fn load_balancer_points<'a>(
 
 fn external_ip(service: Service<'_>) -> String {
     let (spec, external) = (service.spec(), service.spec().external_ips());
-    match spec.type_() {
-        "ClusterIP" | "NodePort" if external.is_empty() => "<none>".to_owned(),
-        "ClusterIP" | "NodePort" => printer::join(external, ","),
-        "LoadBalancer" => {
+    match spec.type_enum() {
+        ServiceType::ClusterIP | ServiceType::NodePort if external.is_empty() => "<none>".to_owned(),
+        ServiceType::ClusterIP | ServiceType::NodePort => printer::join(external, ","),
+        ServiceType::LoadBalancer => {
             let points = service.status().load_balancer().ingress().iter();
             let points = load_balancer_points(points.map(|point| (point.ip(), point.hostname())));
             printer::or(&*printer::join(points.into_iter().chain(external), ","), "<pending>").to_owned()
         }
-        "ExternalName" => spec.external_name().to_owned(),
+        ServiceType::ExternalName => spec.external_name().to_owned(),
         _ => "<unknown>".to_owned(),
     }
 }

@@ -10,9 +10,9 @@ use crate::defaulter::{Defaulter, defaulters};
 use crate::printer::{AGE, Column, NAME, Now, cells, column};
 use crate::strategy::{Context, MetadataField, Options, Status, Strategy, Subresource};
 use crate::views::resourcev1::{
-    DeviceConstraintAt, DeviceRequest, DeviceRequestAt, DeviceSelector, DeviceSubRequestMut,
-    DeviceToleration, DeviceTolerationMut, ExactDeviceRequestMut, ResourceClaim, ResourceClaimAt,
-    ResourceClaimMut, ResourceClaimSpecAt, ResourceClaimTemplate, ResourceClaimTemplateAt,
+    DeviceAllocationMode, DeviceConstraintAt, DeviceRequest, DeviceRequestAt, DeviceSelector,
+    DeviceSubRequestMut, DeviceToleration, DeviceTolerationMut, ExactDeviceRequestMut, ResourceClaim,
+    ResourceClaimAt, ResourceClaimMut, ResourceClaimSpecAt, ResourceClaimTemplate, ResourceClaimTemplateAt,
 };
 use crate::views::{Cursor, List, ListAt, TextsAt, View, ViewMut};
 use crate::{Value, names, printer};
@@ -26,13 +26,13 @@ pub(crate) const BY_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
     |mut request: ExactDeviceRequestMut<'_>| {
         request.allocation_mode().set_default("ExactCount");
-        if request.view().allocation_mode() == "ExactCount" {
+        if request.view().allocation_mode_enum() == DeviceAllocationMode::ExactCount {
             request.count().set_default(1);
         }
     },
     |mut request: DeviceSubRequestMut<'_>| {
         request.allocation_mode().set_default("ExactCount");
-        if request.view().allocation_mode() == "ExactCount" {
+        if request.view().allocation_mode_enum() == DeviceAllocationMode::ExactCount {
             request.count().set_default(1);
         }
     },

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use apimachinery::cidr::{self, Family, Range, ServiceRanges};
 use apimachinery::views::View;
+use apimachinery::views::metav1::ConditionStatus;
 use apimachinery::views::networkingv1::ServiceCIDR;
 use storage::Cacher;
 
@@ -41,7 +42,7 @@ impl Pools {
             let cidr = ServiceCIDR::of(object.value());
             // Without the condition, which a controller sets, it is ready.
             let ready = cidr.status().conditions().iter().find(|condition| condition.type_() == "Ready");
-            if ready.is_none_or(|ready| ready.status() == "True")
+            if ready.is_none_or(|ready| ready.status_enum() == ConditionStatus::True)
                 && cidr.metadata().deletion_timestamp().is_none()
             {
                 let at = if cidr.metadata().name() == DEFAULT_NAME { 0 } else { ranges.len() };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::views::metav1::ConditionMut;
-use apimachinery::views::resourcev1::{DeviceTaintRule, ResourceClaim, ResourceSlice};
+use apimachinery::views::resourcev1::{DeviceTaintEffect, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use placement::rule_selects;
 use reconciler::conditions;
 use reconciler::prelude::*;
@@ -64,8 +64,8 @@ fn describe(
     let place =
         if namespaces == 1 { "1 namespace".to_owned() } else { format!("{namespaces} different namespaces") };
     let pods = count(pending.len(), "pod");
-    match rule.spec().taint().effect() {
-        "None" => {
+    match rule.spec().taint().effect_enum() {
+        DeviceTaintEffect::None => {
             let allocated =
                 claims.into_iter().flat_map(devices).filter(|device| selects(rule, *device)).count();
             let text = format!(

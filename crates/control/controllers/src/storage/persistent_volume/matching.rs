@@ -3,7 +3,7 @@
 
 use apimachinery::quantity::Quantity;
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim};
+use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumePhase};
 use reconciler::prelude::*;
 
 use super::{is_for, may_take, storage};
@@ -59,7 +59,7 @@ pub(super) fn best<'a>(
     let selector = claim.spec().selector().option().map_or_else(LabelSelector::everything, selectors::parse);
     let is_free = |volume: &PersistentVolume<'_>| {
         !volume.spec().claim_ref().is_set()
-            && volume.status().phase() == "Available"
+            && volume.status().phase_enum() == PersistentVolumePhase::Available
             && selector.matches_object(volume.json())
             && may_take(cache, *volume, claim)
     };

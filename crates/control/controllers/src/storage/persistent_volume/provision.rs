@@ -7,7 +7,7 @@ use apimachinery::meta;
 use apimachinery::views::corev1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimMut, PersistentVolumeMut, Pod,
 };
-use apimachinery::views::storagev1::StorageClass;
+use apimachinery::views::storagev1::{StorageClass, VolumeBindingMode};
 use reconciler::prelude::*;
 use serde_json::json;
 
@@ -38,7 +38,7 @@ pub(super) fn class_of<'a>(cache: &'a Cache, claim: PersistentVolumeClaim<'_>) -
 }
 
 pub(super) fn waits(class: StorageClass<'_>) -> bool {
-    class.volume_binding_mode() == Some("WaitForFirstConsumer")
+    class.volume_binding_mode_enum() == VolumeBindingMode::WaitForFirstConsumer
 }
 
 pub(super) fn plan(tuning: &Tuning, context: &Context<'_>, claim: PersistentVolumeClaim<'_>) -> Plan {

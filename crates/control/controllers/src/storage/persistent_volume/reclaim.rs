@@ -4,7 +4,9 @@
 //! provisioner may create a volume before its claim is in the cache. Source: upstream's `syncVolume`.
 
 use apimachinery::meta;
-use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut};
+use apimachinery::views::corev1::{
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut, PersistentVolumePhase,
+};
 use reconciler::prelude::*;
 
 use super::disposal::{self, Disposal, policy};
@@ -80,7 +82,10 @@ fn write_phase(context: &Context<'_>, volume: PersistentVolume<'_>, phase: &str,
 }
 
 fn release(context: &Context<'_>, volume: PersistentVolume<'_>) -> Vec<Action> {
-    if !matches!(volume.status().phase(), "Released" | "Failed") {
+    if !matches!(
+        volume.status().phase_enum(),
+        PersistentVolumePhase::Released | PersistentVolumePhase::Failed
+    ) {
         return vec![write_phase(context, volume, "Released", "")];
     }
     match disposal::decide(context.cache, volume) {
@@ -92,7 +97,7 @@ fn release(context: &Context<'_>, volume: PersistentVolume<'_>) -> Vec<Action> {
         Disposal::Delete => vec![Action::confirm_unchanged(volume), Action::delete(volume)],
         Disposal::Reuse => vec![unbind(volume, true)],
         Disposal::Wait(reason, why) => vec![Action::event(volume, reason, why)],
-        Disposal::Fail(..) if volume.status().phase() == "Failed" => Vec::new(),
+        Disposal::Fail(..) if volume.status().phase_enum() == PersistentVolumePhase::Failed => Vec::new(),
         Disposal::Fail(reason, why) => {
             vec![write_phase(context, volume, "Failed", &why), Action::warning(volume, reason, why)]
         }

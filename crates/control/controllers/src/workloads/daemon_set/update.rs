@@ -1,6 +1,7 @@
 //! Rolling updates of DaemonSets: without `maxSurge`, old pods are deleted first; with it, new pods are started beside
 //! them.
 
+use apimachinery::views::appsv1::DaemonSetUpdateStrategyType;
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
@@ -12,7 +13,7 @@ type Pair<'a> = Option<(Option<Pod<'a>>, Option<Pod<'a>>)>;
 
 impl<'a> SetState<'a> {
     fn rolls(&self) -> bool {
-        self.set.spec().update_strategy().type_() != "OnDelete"
+        self.set.spec().update_strategy().type_enum() != DaemonSetUpdateStrategyType::OnDelete
     }
 
     /// How many of `nodes` may have two pods.

@@ -1,6 +1,6 @@
 //! Takes back a pod's condition `DisruptionTarget` if no deletion has followed, and warns of pods with several budgets.
 
-use apimachinery::views::corev1::{Pod, PodConditionMut, PodMut};
+use apimachinery::views::corev1::{ConditionStatus, Pod, PodConditionMut, PodMut};
 use apimachinery::views::policyv1::PodDisruptionBudget;
 use reconciler::conditions;
 use reconciler::prelude::*;
@@ -48,7 +48,8 @@ pub(super) fn plan(context: &Context<'_>, key: &Key) -> Option<Plan> {
 
 /// Since when the pod has been waiting for a deletion. A kubelet that ends a pod does not delete it.
 fn targeted_s(pod: Pod<'_>) -> Option<i64> {
-    let condition = pod.condition(TARGET).filter(|condition| condition.status() == "True")?;
+    let condition =
+        pod.condition(TARGET).filter(|condition| condition.status_enum() == ConditionStatus::True)?;
     (pod.is_active() && condition.reason() != "TerminationByKubelet")
         .then(|| condition.last_transition_time().unix_s().unwrap_or(0))
 }

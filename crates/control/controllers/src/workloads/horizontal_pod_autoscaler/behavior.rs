@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use apimachinery::selector::LabelSelector;
-use apimachinery::views::autoscalingv2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler};
+use apimachinery::views::autoscalingv2::{
+    HPAScalingPolicy, HPAScalingPolicyType, HPAScalingRules, HorizontalPodAutoscaler,
+};
 use reconciler::prelude::*;
 
 use super::replica_calculator::{ratio, times};
@@ -205,8 +207,8 @@ impl ScalingHistory {
         }
         let allowed = policies.iter().map(|policy| {
             let (before, value) = (self.size_before(policy, current, now_ms), policy.value());
-            match policy.type_() {
-                "Percent" => times(1.0 + ratio(value, 100), before),
+            match policy.type_enum() {
+                HPAScalingPolicyType::Percent => times(1.0 + ratio(value, 100), before),
                 _ => before + value,
             }
         });
@@ -222,8 +224,8 @@ impl ScalingHistory {
         let policies = down.rules.policies();
         let allowed = policies.iter().map(|policy| {
             let (before, value) = (self.size_before(policy, current, now_ms), policy.value());
-            match policy.type_() {
-                "Percent" => -times(ratio(value, 100) - 1.0, before), // rounded down
+            match policy.type_enum() {
+                HPAScalingPolicyType::Percent => -times(ratio(value, 100) - 1.0, before), // rounded down
                 _ => before - value,
             }
         });

@@ -7,7 +7,7 @@ use apimachinery::Value;
 use apimachinery::quantity::{Format, Quantity};
 use apimachinery::version::Release;
 use apimachinery::views::autoscalingv2::{
-    ExternalMetricSource, MetricIdentifier, MetricSpec, MetricTarget, MetricValueStatusMut,
+    ExternalMetricSource, MetricIdentifier, MetricSpec, MetricTarget, MetricTargetType, MetricValueStatusMut,
     ObjectMetricSource, PodsMetricSource,
 };
 use reconciler::prelude::*;
@@ -148,9 +148,9 @@ impl MetricReader<'_> {
     async fn object(&self, source: ObjectMetricSource<'_>) -> Read {
         let (metric, object) = (source.metric(), source.described_object());
         let (target, mut step) = (source.target(), "failed to get object metric value".to_owned());
-        let is_average = match target.type_() {
-            "Value" if target.value().is_set() => false,
-            "AverageValue" if target.average_value().is_set() => true,
+        let is_average = match target.type_enum() {
+            MetricTargetType::Value if target.value().is_set() => false,
+            MetricTargetType::AverageValue if target.average_value().is_set() => true,
             _ => {
                 let cause = "invalid object metric source: neither a value target nor an average value target was set";
                 return Err(InvalidMetric { step, cause: cause.to_owned() });

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use apimachinery::url;
 use apimachinery::quantity::Quantity;
+use apimachinery::url;
 use apimachinery::views::autoscalingv2::{CrossVersionObjectReference, MetricIdentifier};
 use apimachinery::views::corev1::Pod;
 use apimachinery::{Value, duration, selector, time};

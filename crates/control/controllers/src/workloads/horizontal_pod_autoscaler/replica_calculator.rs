@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use apimachinery::amounts::{self, Amounts, Side};
 use apimachinery::views::Quantity;
 use apimachinery::views::autoscalingv2::{HPAScalingRules, HorizontalPodAutoscaler};
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{ConditionStatus, ContainerRestartPolicy, Pod, PodPhase};
 use reconciler::prelude::*;
 
 use crate::tuning::{AutoscalerTuning, whole_s};
@@ -113,8 +113,10 @@ fn request(pod: Pod<'_>, container: &str, resource: &str) -> Result<i64, Calcula
         let missing = || CalculationError::MissingPodRequest { resource: resource.to_owned(), pod: name() };
         return total.get(resource).map(|amount| amount.to_millis()).ok_or_else(missing);
     }
-    let sidecars =
-        spec.init_containers().iter().filter(|container| container.restart_policy() == Some("Always"));
+    let sidecars = spec
+        .init_containers()
+        .iter()
+        .filter(|container| container.restart_policy_enum() == ContainerRestartPolicy::Always);
     let all = spec.containers().iter().chain(sidecars);
     let amounts: Vec<_> = (all.filter(|known| container.is_empty() || known.name() == container))
         .map(|known| known.resources().requests().get(resource).map(millis).ok_or(known.name()))
@@ -145,9 +147,9 @@ fn group(workload: &Workload<'_>, samples: &mut Samples, is_cpu: bool) -> Result
     let mut groups = Groups::default();
     for &pod in &workload.pods {
         let name = pod.meta().name();
-        if pod.is_terminating() || pod.status().phase() == "Failed" {
+        if pod.is_terminating() || pod.status().phase_enum() == PodPhase::Failed {
             samples.remove(name);
-        } else if pod.status().phase() == "Pending" {
+        } else if pod.status().phase_enum() == PodPhase::Pending {
             samples.remove(name);
             groups.unready.insert(name.to_owned());
         } else if let Some(sample) = samples.get(name) {
@@ -172,7 +174,7 @@ fn is_starting(workload: &Workload<'_>, pod: Pod<'_>, sample: &Sample) -> bool {
     let ready = pod.condition("Ready");
     let (Some(ready), Some(started_s)) = (ready, pod.status().start_time().unix_s()) else { return true };
     let (is_unready, since_s) =
-        (ready.status() == "False", ready.last_transition_time().unix_s().unwrap_or(0));
+        (ready.status_enum() == ConditionStatus::False, ready.last_transition_time().unix_s().unwrap_or(0));
     if started_s + whole_s(workload.tuning.cpu_initialization_period) > workload.now_s {
         return is_unready || sample.at_s < since_s + sample.window_s;
     }
@@ -280,7 +282,7 @@ pub(super) fn by_total(
     if workload.pods.is_empty() && !workload.tolerates(ratio) {
         return Err(CalculationError::NoPodsToCount);
     }
-    let serves = |pod: &&Pod<'_>| pod.status().phase() == "Running" && pod.is_ready();
+    let serves = |pod: &&Pod<'_>| pod.status().phase_enum() == PodPhase::Running && pod.is_ready();
     let ready = to_i64(workload.pods.iter().filter(serves).count());
     let replicas = if workload.tolerates(ratio) { workload.spec_replicas } else { times(ratio, ready) };
     Ok(Proposal { replicas, utilization: 0, used })

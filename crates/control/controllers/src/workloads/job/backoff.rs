@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use apimachinery::views::batchv1::Job;
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{ConditionStatus, Pod};
 use reconciler::prelude::*;
 
 use super::{attempt, counts, has_ended, has_failed, has_succeeded, is_tracked};
@@ -105,7 +105,7 @@ fn ended_s(pod: Pod<'_>) -> i64 {
     let statuses = pod.status().container_statuses().iter().chain(pods::sidecar_statuses(pod));
     let ends: Option<Vec<i64>> =
         statuses.map(|status| status.state().terminated().finished_at().unix_s()).collect();
-    let unready = pod.condition("Ready").filter(|ready| ready.status() == "False");
+    let unready = pod.condition("Ready").filter(|ready| ready.status_enum() == ConditionStatus::False);
     let deleted_s = pod.object_meta().deletion_timestamp().unix_s();
     (ends.and_then(|ends| ends.into_iter().max()))
         .or_else(|| unready?.last_transition_time().unix_s())

@@ -5,7 +5,7 @@
 
 use apimachinery::Value;
 use apimachinery::views::batchv1::{Job, JobCondition, JobStatusMut};
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::corev1::{ConditionStatus, Pod, PodPhase, RestartPolicy};
 use reconciler::prelude::*;
 
 use super::failure_policy::{self, Outcome};
@@ -30,7 +30,8 @@ fn success(reason: &str, message: &str) -> Option<Completion> {
 
 pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) -> Option<Completion> {
     for (kind, succeeded) in [("SuccessCriteriaMet", true), ("FailureTarget", false)] {
-        if let Some(known) = job.condition(kind).filter(|known| known.status() == "True") {
+        if let Some(known) = job.condition(kind).filter(|known| known.status_enum() == ConditionStatus::True)
+        {
             let (reason, message) = (known.reason().to_owned(), known.message().to_owned());
             return Some(Completion { succeeded, reason, message });
         }
@@ -41,7 +42,7 @@ pub(super) fn of(job: Job<'_>, tally: &Tally<'_>, pods: &[Pod<'_>], now: Now) ->
         }
     }
     let limit = job.spec().backoff_limit().unwrap_or(6);
-    let restarts_in_place = job.spec().template().spec().restart_policy() == "OnFailure";
+    let restarts_in_place = job.spec().template().spec().restart_policy_enum() == RestartPolicy::OnFailure;
     let restarted = if restarts_in_place { restarts(pods) } else { 0 };
     if tally.failed > limit || restarted > 0 && restarted >= limit {
         return failure("BackoffLimitExceeded", "Job has reached the specified backoff limit");
@@ -80,8 +81,10 @@ pub(super) fn deadline_s(job: Job<'_>, now: Now) -> Option<i64> {
 
 /// Restarts of containers, which count as failures for `restartPolicy: OnFailure`.
 fn restarts(pods: &[Pod<'_>]) -> i64 {
-    let running =
-        pods.iter().map(|pod| pod.status()).filter(|status| matches!(status.phase(), "Pending" | "Running"));
+    let running = pods
+        .iter()
+        .map(|pod| pod.status())
+        .filter(|status| matches!(status.phase_enum(), PodPhase::Pending | PodPhase::Running));
     let statuses =
         running.flat_map(|status| status.container_statuses().iter().chain(status.init_container_statuses()));
     statuses.map(|status| status.restart_count()).sum()

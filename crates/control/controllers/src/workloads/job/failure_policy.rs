@@ -1,6 +1,8 @@
 //! `podFailurePolicy`: the effect of a pod's failure on its job.
 
-use apimachinery::views::batchv1::{Job, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule};
+use apimachinery::views::batchv1::{
+    Job, PodFailurePolicyOnExitCodesOperator, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule,
+};
 use apimachinery::views::corev1::Pod;
 use reconciler::prelude::*;
 
@@ -44,7 +46,9 @@ fn exit_code<'a>(rule: PodFailurePolicyOnExitCodesRequirement<'_>, pod: Pod<'a>)
     let wanted = rule.container_name().unwrap_or_default();
     codes.find(|(container, code)| {
         let listed = rule.values().iter().any(|value| value == *code);
-        *code != 0 && (wanted.is_empty() || wanted == *container) && listed == (rule.operator() == "In")
+        *code != 0
+            && (wanted.is_empty() || wanted == *container)
+            && listed == (rule.operator_enum() == PodFailurePolicyOnExitCodesOperator::In)
     })
 }
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::views::appsv1::{
-    ControllerRevision, StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy,
+    ControllerRevision, PersistentVolumeClaimRetentionPolicyType, StatefulSet,
+    StatefulSetPersistentVolumeClaimRetentionPolicy,
 };
 use apimachinery::views::corev1::{
     PersistentVolumeClaim, PersistentVolumeClaimMut, Pod, PodMut, PodSpec, PodTemplateSpec,
@@ -146,7 +147,8 @@ impl Identity<'_> {
         let pod = self.name(ordinal);
         let mut owners =
             self.existing_claims(ordinal).flat_map(|claim| claim.object_meta().owner_references());
-        self.retention().when_scaled() == "Delete" && owners.any(|owner| refers_to(owner, Kind::Pod, &pod))
+        self.retention().when_scaled_enum() == PersistentVolumeClaimRetentionPolicyType::Delete
+            && owners.any(|owner| refers_to(owner, Kind::Pod, &pod))
     }
 
     pub(super) fn terminating_claim(&self, ordinal: i64) -> Option<&str> {
@@ -155,9 +157,16 @@ impl Identity<'_> {
 
     /// The owners of a pod's claims according to the retention policy: the set, or a pod that is being scaled down.
     fn owners(&self, pod: Option<Pod<'_>>, condemned: bool) -> Vec<Value> {
-        match pod.filter(|_| condemned && self.retention().when_scaled() == "Delete") {
+        match pod.filter(|_| {
+            condemned
+                && self.retention().when_scaled_enum() == PersistentVolumeClaimRetentionPolicyType::Delete
+        }) {
             Some(pod) => vec![pod.controller_ref()],
-            None if self.retention().when_deleted() == "Delete" => vec![self.set.controller_ref()],
+            None if self.retention().when_deleted_enum()
+                == PersistentVolumeClaimRetentionPolicyType::Delete =>
+            {
+                vec![self.set.controller_ref()]
+            }
             None => Vec::new(),
         }
     }

@@ -2,8 +2,10 @@
 
 use apimachinery::Value;
 use apimachinery::version::Release;
-use apimachinery::views::appsv1::{StatefulSet, StatefulSetStatus, StatefulSetStatusMut};
-use apimachinery::views::corev1::Pod;
+use apimachinery::views::appsv1::{
+    StatefulSet, StatefulSetStatus, StatefulSetStatusMut, StatefulSetUpdateStrategyType,
+};
+use apimachinery::views::corev1::{Pod, PodPhase};
 use reconciler::prelude::*;
 use serde_json::json;
 
@@ -21,7 +23,7 @@ pub(super) struct Census<'a> {
 }
 
 fn is_ready(pod: Pod<'_>) -> bool {
-    pod.status().phase() == "Running" && pod.is_ready()
+    pod.status().phase_enum() == PodPhase::Running && pod.is_ready()
 }
 
 impl Census<'_> {
@@ -37,7 +39,8 @@ impl Census<'_> {
     pub(super) fn completes_update(&self) -> bool {
         let (spec, pods) = (self.set.spec(), to_i64(self.pods.len()));
         self.current != self.update
-            && (spec.update_strategy().type_() != "OnDelete" || self.release >= Release(37))
+            && (spec.update_strategy().type_enum() != StatefulSetUpdateStrategyType::OnDelete
+                || self.release >= Release(37))
             && [pods, self.count(is_ready), self.of_revision(self.update)]
                 == [spec.replicas().unwrap_or(1); 3]
     }

@@ -7,7 +7,8 @@ use super::{downward_api, probes, security};
 use crate::groups::core::{resources, volume};
 use crate::names;
 use crate::views::corev1::{
-    Container, ContainerAt, ContainerPort, ContainerResizePolicy, EnvVarAt, EphemeralContainerAt, PodSpecAt,
+    Container, ContainerAt, ContainerPort, ContainerResizePolicy, ContainerRestartPolicy, EnvVarAt,
+    EphemeralContainerAt, PodSpecAt,
 };
 use crate::views::{ListAt, View};
 
@@ -23,7 +24,7 @@ pub(super) fn all_of(spec: PodSpecAt<'_>) -> impl Iterator<Item = ContainerAt<'_
 }
 
 pub(super) fn is_sidecar(init_container: Container<'_>) -> bool {
-    init_container.restart_policy() == Some("Always")
+    init_container.restart_policy_enum() == ContainerRestartPolicy::Always
 }
 
 pub(super) fn validate_all(spec: PodSpecAt<'_>, pod: &PodContext<'_>) {

@@ -8,8 +8,8 @@ use crate::groups::core::shown;
 use crate::names;
 use crate::quantity::Quantity;
 use crate::views::corev1::{
-    Container, ContainerRestartRule, ContainerStatus, LinuxContainerUserAt, Pod, PodAt,
-    PodExtendedResourceClaimStatusAt, PodIPAt, PodResourceClaimStatus, PodSpec, ResourceStatusAt,
+    Container, ContainerRestartRule, ContainerRestartRuleAction, ContainerStatus, LinuxContainerUserAt, Pod,
+    PodAt, PodExtendedResourceClaimStatusAt, PodIPAt, PodResourceClaimStatus, PodSpec, ResourceStatusAt,
 };
 use crate::views::{At, Cursor, List, ListAt, View};
 
@@ -46,7 +46,7 @@ pub(super) fn validate(pod: PodAt<'_>, old: Pod<'_>) {
     let (containers, init_containers) = (by_name(spec.containers()), by_name(spec.init_containers()));
     let mut rules =
         spec.init_containers().iter().chain(spec.containers()).flat_map(|one| one.restart_policy_rules());
-    if !rules.any(|rule| rule.action() == "RestartAllContainers") {
+    if !rules.any(|rule| rule.action_enum() == ContainerRestartRuleAction::RestartAllContainers) {
         // Without the gate, the pod's policy also counts for a status that names no container.
         let unnamed =
             (!pod.gates().is_on("ContainerRestartRules")).then(|| Container::of(&crate::Value::Null));

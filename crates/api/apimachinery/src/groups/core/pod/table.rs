@@ -4,7 +4,9 @@ use super::container;
 use super::has_ended;
 use crate::printer::{AGE, Column, NAME, Now, cells, column, wide};
 use crate::views::View;
-use crate::views::corev1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
+use crate::views::corev1::{
+    ConditionStatus, ContainerStateTerminated, ContainerStatus, Pod, PodCondition, PodConditionType,
+};
 use crate::{Value, printer, time};
 
 pub(super) const COLUMNS: &[Column<'_>] = &[
@@ -57,13 +59,13 @@ pub(super) fn row(pod: Pod<'_>, now: Now) -> Vec<Value> {
 
 fn is_true(pod: Pod<'_>, type_: &str) -> bool {
     let condition = pod.status().conditions().iter().find(|condition| condition.type_() == type_);
-    condition.is_some_and(|condition| condition.status() == "True")
+    condition.is_some_and(|condition| condition.status_enum() == ConditionStatus::True)
 }
 
 fn summarize(pod: Pod<'_>) -> Summary {
     let (spec, status) = (pod.spec(), pod.status());
     let is_gated = |condition: PodCondition<'_>| {
-        condition.type_() == "PodScheduled" && condition.reason() == "SchedulingGated"
+        condition.type_enum() == PodConditionType::PodScheduled && condition.reason() == "SchedulingGated"
     };
     let reason = if status.conditions().iter().any(is_gated) { "SchedulingGated" } else { status.reason() };
     let mut summary = Summary {

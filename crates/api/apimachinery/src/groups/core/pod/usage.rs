@@ -5,7 +5,7 @@ use super::qos;
 use crate::amounts::{Amounts, Side};
 use crate::groups::core::{resource_quota, resources};
 use crate::views::View;
-use crate::views::corev1::{Affinity, Pod, ScopedResourceSelectorRequirement};
+use crate::views::corev1::{Affinity, Pod, ResourceQuotaScope, ScopedResourceSelectorRequirement};
 use crate::{amounts, time};
 
 pub(crate) const OF_DEVICE_CLASS: &str = "deviceclass.resource.kubernetes.io/";
@@ -50,13 +50,13 @@ pub(crate) fn has_deadline(pod: Pod<'_>) -> bool {
 
 pub(super) fn matches_scope(pod: Pod<'_>, scope: ScopedResourceSelectorRequirement<'_>) -> bool {
     let spec = pod.spec();
-    match scope.scope_name() {
-        "Terminating" => has_deadline(pod),
-        "NotTerminating" => !has_deadline(pod),
-        "BestEffort" => qos::class(spec) == "BestEffort",
-        "NotBestEffort" => qos::class(spec) != "BestEffort",
-        "CrossNamespacePodAffinity" => has_cross_namespace_affinity(spec.affinity()),
-        "PriorityClass" => resource_quota::selects(scope, [spec.priority_class_name()]),
+    match scope.scope_name_enum() {
+        ResourceQuotaScope::Terminating => has_deadline(pod),
+        ResourceQuotaScope::NotTerminating => !has_deadline(pod),
+        ResourceQuotaScope::BestEffort => qos::class(spec) == "BestEffort",
+        ResourceQuotaScope::NotBestEffort => qos::class(spec) != "BestEffort",
+        ResourceQuotaScope::CrossNamespacePodAffinity => has_cross_namespace_affinity(spec.affinity()),
+        ResourceQuotaScope::PriorityClass => resource_quota::selects(scope, [spec.priority_class_name()]),
         _ => false,
     }
 }

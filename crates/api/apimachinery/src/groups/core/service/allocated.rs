@@ -10,7 +10,7 @@ use super::{
     cluster_ips, is_externally_accessible, is_on_nodes, needs_cluster_ip, needs_health_check_port,
     needs_node_ports,
 };
-use crate::views::corev1::{ServiceSpec, ServiceSpecMut};
+use crate::views::corev1::{ServiceInternalTrafficPolicy, ServiceSpec, ServiceSpecMut, ServiceType};
 use crate::views::{View, ViewMut};
 
 pub(super) fn prepare_create(mut spec: ServiceSpecMut<'_>) {
@@ -32,7 +32,10 @@ pub(super) fn prepare_update(mut spec: ServiceSpecMut<'_>, old: ServiceSpec<'_>)
 
 /// Upstream validates this field of an ExternalName Service, and never shows it.
 fn drop_idle_policy(spec: &mut ServiceSpecMut<'_>) {
-    let is_valid = matches!(spec.view().internal_traffic_policy(), Some("Cluster" | "Local"));
+    let is_valid = matches!(
+        spec.view().internal_traffic_policy_enum(),
+        ServiceInternalTrafficPolicy::Cluster | ServiceInternalTrafficPolicy::Local
+    );
     drop_if(is_valid && !needs_cluster_ip(spec.view()), spec.internal_traffic_policy());
 }
 
@@ -94,7 +97,7 @@ fn drop_for_new_type(spec: &mut ServiceSpecMut<'_>, new: ServiceSpec<'_>, old: S
     if needs_health_check_port(old) && !needs_health_check_port(new) {
         drop_if(new.health_check_node_port() == old.health_check_node_port(), spec.health_check_node_port());
     }
-    if old.type_() == "LoadBalancer" && new.type_() != "LoadBalancer" {
+    if old.type_enum() == ServiceType::LoadBalancer && new.type_enum() != ServiceType::LoadBalancer {
         let is_unchanged = new.allocate_load_balancer_node_ports() == old.allocate_load_balancer_node_ports();
         drop_if(is_unchanged, spec.allocate_load_balancer_node_ports());
         drop_if(new.load_balancer_class() == old.load_balancer_class(), spec.load_balancer_class());

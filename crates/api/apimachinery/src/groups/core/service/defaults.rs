@@ -3,7 +3,7 @@
 use super::is_externally_accessible;
 use crate::defaulter::{Defaulter, defaulters};
 use crate::json;
-use crate::views::corev1::{ServiceMut, ServicePortMut, ServiceSpecMut};
+use crate::views::corev1::{ServiceAffinity, ServiceMut, ServicePortMut, ServiceSpecMut, ServiceType};
 use crate::views::{View, ViewMut};
 
 pub(super) const DEFAULTS: &[Defaulter] = defaulters![
@@ -21,7 +21,7 @@ pub(super) const DEFAULTS: &[Defaulter] = defaulters![
 
 /// A load balancer with an address delivers to that address, unless it says otherwise.
 fn default_ip_modes(mut service: ServiceMut<'_>) {
-    if service.view().spec().type_() != "LoadBalancer" {
+    if service.view().spec().type_enum() != ServiceType::LoadBalancer {
         return;
     }
     for mut point in service.status().load_balancer().ingress().items() {
@@ -32,18 +32,23 @@ fn default_ip_modes(mut service: ServiceMut<'_>) {
 }
 
 fn default_by_type(mut spec: ServiceSpecMut<'_>) {
-    match spec.view().session_affinity() {
-        "None" => drop(spec.session_affinity_config().remove()),
-        "ClientIP" => spec.session_affinity_config().client_ip().timeout_seconds().set_default(10_800),
+    match spec.view().session_affinity_enum() {
+        ServiceAffinity::None => drop(spec.session_affinity_config().remove()),
+        ServiceAffinity::ClientIP => {
+            spec.session_affinity_config().client_ip().timeout_seconds().set_default(10_800)
+        }
         _ => {}
     }
     if is_externally_accessible(spec.view()) {
         spec.external_traffic_policy().set_default("Cluster");
     }
-    if matches!(spec.view().type_(), "ClusterIP" | "NodePort" | "LoadBalancer") {
+    if matches!(
+        spec.view().type_enum(),
+        ServiceType::ClusterIP | ServiceType::NodePort | ServiceType::LoadBalancer
+    ) {
         spec.internal_traffic_policy().set_default("Cluster");
     }
-    if spec.view().type_() == "LoadBalancer" {
+    if spec.view().type_enum() == ServiceType::LoadBalancer {
         spec.allocate_load_balancer_node_ports().set_default(true);
     }
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::checks::{go, ip, labels};
 use crate::views::ListAt;
-use crate::views::corev1::{ServiceAt, ServicePort, ServiceSpec, ServiceSpecAt};
+use crate::views::corev1::{ServiceAt, ServicePort, ServiceSpec, ServiceSpecAt, ServiceType};
 use crate::{checks, names};
 
 const AFFINITY_S_MAX: i64 = 86_400;
@@ -223,7 +223,8 @@ pub(super) fn update(spec: ServiceSpecAt<'_>, old: ServiceSpec<'_>) {
             families.item(0).invalid_as(shown.json().clone(), WHY);
         }
     }
-    let stays_balanced = new.type_() == "LoadBalancer" && old.type_() == "LoadBalancer";
+    let stays_balanced =
+        new.type_enum() == ServiceType::LoadBalancer && old.type_enum() == ServiceType::LoadBalancer;
     if stays_balanced && new.load_balancer_class() != old.load_balancer_class() {
         spec.load_balancer_class().invalid(WHY);
     }
