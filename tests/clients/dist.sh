@@ -25,6 +25,7 @@ mkdir -p "$root/var/lib/dpkg/info" "$root/var/lib/dpkg/updates" "$root/etc"
 touch "$root/var/lib/dpkg/status"
 dpkg --root="$root" --log=/dev/null --force-depends --force-script-chrootless --install "${deb[0]}"
 "$root/usr/bin/binnacle" --version
+dpkg-deb --fsys-tarfile "${deb[0]}" | tar -xO --wildcards '*/doc/binnacle/NOTICE' | cmp - NOTICE
 "$root/usr/lib/binnacle/etcd" --version | grep '^etcd Version: 3.6'
 
 # Shells read their completions, and complete.

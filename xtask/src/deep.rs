@@ -132,6 +132,21 @@ const SUITES: &[Suite] = &[
             "target/debug/xtask dist --binary target/debug/binnacle --compression 1 --out target/static-pods
                  tests/clients/static-pods.sh target/static-pods/image target/clients/kubernetes/bin",
     },
+    Suite {
+        name: "macos",
+        about: "the program compiles for macOS, with the oldest Rust that is declared",
+        script: "tests/platforms/macos.sh",
+    },
+    Suite {
+        name: "arm64",
+        about: "the README's examples under qemu, and the packages for arm64",
+        script: "tests/platforms/arm64.sh",
+    },
+    Suite {
+        name: "exports",
+        about: "programs that use the crates of the last release still compile",
+        script: "tests/releases/exports.sh 3b7d7c17",
+    },
     Suite { name: "install", about: "cargo install from a git URL", script: "tests/clients/install.sh" },
     Suite {
         name: "examples",

@@ -22,7 +22,7 @@ use self::tree::Tree;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Program to pack. Without it, cargo builds one with the profile `dist`
+    /// Program to pack, also of the other architecture. Without it, cargo builds one with the profile `dist`
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
     /// Build the program twice, and measure in between which code matters. It is smaller in memory and faster then.
@@ -72,6 +72,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         files.file(&format!("usr/share/man/man1/{name}"), 0o644, page);
     }
     files.file("usr/share/doc/binnacle/copyright", 0o644, copyright.clone());
+    files.file("usr/share/doc/binnacle/NOTICE", 0o644, fs::read(root.join("NOTICE"))?);
     for (path, text) in deb::CONFIGURATION {
         files.file(path, 0o644, text.into());
     }

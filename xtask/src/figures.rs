@@ -1,5 +1,5 @@
-//! Writes the table of figures in tests/faults/processes/README.md from the results of runs: `report.json` of runs on real
-//! processes, and the JSON lines of the crash suite, the simulation and the zoo.
+//! Writes the table of figures in tests/faults/processes/README.md from the results of runs: `report.json` of runs on
+//! real processes, and the JSON lines of the crash suite, the simulation and the zoo.
 //!
 //! Invariants: every number comes from a file of a run. Invalid runs are counted separately and add nothing else. A run
 //! that is found twice counts once. The table stands between two markers. Not here: the meaning of the figures.

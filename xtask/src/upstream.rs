@@ -1,4 +1,5 @@
-//! Builds Kubernetes' own programs from their Go modules, for `tests/kubernetes/upstream` and `tests/kubernetes/conformance`.
+//! Builds Kubernetes' own programs from their Go modules, for `tests/kubernetes/upstream` and
+//! `tests/kubernetes/conformance`.
 //!
 //! The control plane counts which of its statements have run, so that a comparison can say what it has not reached. The
 //! programs go into a cache outside `target`, because they take many minutes to build and do not change with this

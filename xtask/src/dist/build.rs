@@ -91,7 +91,7 @@ fn program(root: &Path, target: &Path, host: Option<&str>, flags: &[&str], link:
         .map(|flag| format!("'{flag}'"))
         .collect();
     let mut cargo = Command::new(crate::cargo());
-    cargo.args(["rustc", "--locked", "--package", "binnacle", "--profile", "dist", "--config"]);
+    cargo.args(["rustc", "--locked", "--bin", "binnacle", "--profile", "dist", "--config"]);
     cargo.arg(format!("build.rustflags=[{}]", flags.join(",")));
     cargo.args(host.map(|host| format!("--target={host}"))).arg("--target-dir").arg(target);
     run(cargo.arg("--").args(link).current_dir(root))

@@ -72,7 +72,8 @@ fn files(program: &Program, copyright: Vec<u8>) -> Result<Tree> {
         files.link(&format!("usr/bin/{name}"), "binnacle");
     }
     for library in program.libraries()? {
-        let content = fs::read(&library).with_context(|| format!("cannot read {}", library.display()))?;
+        let content = fs::read(program.system_root().join(library.strip_prefix("/")?))
+            .with_context(|| format!("cannot read {}", library.display()))?;
         files.file(library.to_string_lossy().trim_start_matches('/'), 0o755, content);
     }
     if let Ok(authorities) = fs::read(Path::new("/").join(AUTHORITIES)) {

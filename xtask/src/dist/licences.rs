@@ -1,6 +1,6 @@
 //! Collects the licences of all crates in the program, because they must be distributed with it.
 //!
-//! Not here: which licences are allowed (tests/tidy).
+//! Not here: which licences are allowed (deny.toml).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use serde_json::Value;
 /// Prefixes of the names of files with licences and notices.
 const FILES: [&str; 5] = ["licen", "copying", "copyright", "notice", "unlicense"];
 
-/// The licence of this project, then each other text once, after the names and versions of its crates.
+/// The licence and the NOTICE of this project, then each other text once, after the names and versions of its crates.
 pub(super) fn collect(root: &Path, target: &str) -> Result<Vec<u8>> {
     let metadata = super::metadata(root, &["--filter-platform", target])?;
     let rows = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -42,6 +42,7 @@ pub(super) fn collect(root: &Path, target: &str) -> Result<Vec<u8>> {
         }
     }
     let mut out = fs::read_to_string(root.join("LICENSE")).context("cannot read LICENSE")?;
+    write!(out, "\n\n{}", fs::read_to_string(root.join("NOTICE")).context("cannot read NOTICE")?)?;
     out.push_str("\n\nThe program contains the following libraries.\n\n");
     for name in names {
         writeln!(out, "{name}")?;

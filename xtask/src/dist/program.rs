@@ -1,6 +1,7 @@
 //! The program to pack: its architecture, its requirements, and the texts that it prints.
 //!
-//! It must run on this machine, because it writes its completion scripts and manual pages itself.
+//! It writes its completion scripts and manual pages itself. One of the other architecture runs under qemu-user, with
+//! Debian's libraries for cross-compilers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,9 +41,32 @@ impl Program {
         if self.machine == X86_64 { "x86_64-unknown-linux-gnu" } else { "aarch64-unknown-linux-gnu" }
     }
 
+    /// The name used by qemu and gcc, if this machine has another processor.
+    fn foreign_processor(&self) -> Option<&'static str> {
+        self.target().split('-').next().filter(|processor| *processor != std::env::consts::ARCH)
+    }
+
+    /// The folder in which the paths of its libraries start.
+    pub(super) fn system_root(&self) -> PathBuf {
+        self.foreign_processor().map_or("/".into(), |processor| format!("/usr/{processor}-linux-gnu").into())
+    }
+
+    /// `variables` are `NAME=VALUE`, and do not apply to the emulator.
+    fn command(&self, variables: &[&str]) -> Command {
+        let mut command = Command::new("env");
+        if let Some(processor) = self.foreign_processor() {
+            command.arg(format!("qemu-{processor}")).arg("-L").arg(self.system_root());
+            command.args(variables.iter().flat_map(|variable| ["-E", variable]));
+        } else {
+            command.args(variables);
+        }
+        command.arg(&self.path);
+        command
+    }
+
     pub(super) fn output(&self, arguments: &[&str]) -> Result<Vec<u8>> {
         let command = format!("{} {}", self.path.display(), arguments.join(" "));
-        let output = Command::new(&self.path).args(arguments).output();
+        let output = self.command(&[]).args(arguments).output();
         let output = output.with_context(|| format!("cannot run {command}"))?;
         ensure!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)
@@ -63,13 +87,14 @@ impl Program {
         written
     }
 
-    /// The shared libraries that it is linked to, including the loader, with their paths on this machine.
+    /// The shared libraries that it is linked to, including the loader.
     pub(super) fn libraries(&self) -> Result<Vec<PathBuf>> {
-        let output = Command::new("ldd").arg(&self.path).output().context("cannot run ldd")?;
+        let output =
+            self.command(&["LD_TRACE_LOADED_OBJECTS=1"]).output().context("cannot run the loader")?;
         let listed = String::from_utf8_lossy(&output.stdout);
         ensure!(
             output.status.success() && !listed.contains("not found"),
-            "ldd {}: {listed}",
+            "the libraries of {}: {listed}",
             self.path.display()
         );
         let absolute =
