@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # The commands of docs/guides/operations.md, run on real processes: three members with TLS and users, a backup, a member lost for
-# good and replaced, a learner, a full quota. Usage: operations.sh BINNACLE [PORT]. Needs openssl and curl.
+# good and replaced, a learner, a full quota; and those for the store in docs/guides/disaster-recovery.md.
+# Usage: operations.sh BINNACLE [PORT]. Needs openssl and curl.
 # Ends with a non-zero status at the first command that does not do what the page says.
 set -euo pipefail
 binnacle=$1 port=${2:-22010}
+recovery_page=$(realpath "$(dirname "$0")/../../docs/guides/disaster-recovery.md")
 work=$(mktemp -d "${TMPDIR:-/tmp}/operations.XXXXXX")
 declare -A pids=()
 trap 'for name in "${!pids[@]}"; do kill -9 "${pids[$name]}" 2>/dev/null || true; done; wait 2>/dev/null || true; rm -rf "$work"' EXIT
@@ -20,7 +22,7 @@ knows() { [ "$(etcdctl --endpoints "$1" get "$2" --print-value-only)" = "$3" ]; 
 member_of() { etcdctl member list | awk -F', ' -v url="$1" '$4 == url {print $1}'; }
 three_members() { etcdctl member list >"$work/members" && [ "$(wc -l <"$work/members")" = 3 ]; }
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=20s
-ln -s "$(realpath "$binnacle")" "$work/etcd"; ln -s "$(realpath "$binnacle")" "$work/etcdctl"
+for name in binnacle etcd etcdctl; do ln -s "$(realpath "$binnacle")" "$work/$name"; done
 export PATH="$work:$PATH"
 cd "$work"
 
@@ -38,16 +40,26 @@ for name in m1 m2 m3 m4; do
 done
 issue operator 'extendedKeyUsage=clientAuth'
 
-start() { # NAME STATE INITIAL_CLUSTER [FLAGS...]
-  local name=$1 state=$2 initial=$3; shift 3
-  etcd --name "$name" --data-dir "$name.data" \
+set_flags() { # NAME STATE INITIAL_CLUSTER
+  local name=$1 state=$2 initial=$3
+  flags=(--name "$name" --data-dir "$name.data" \
     --listen-client-urls "$(client "$name")" --advertise-client-urls "$(client "$name")" \
     --listen-peer-urls "$(peer "$name")" --initial-advertise-peer-urls "$(peer "$name")" \
     --initial-cluster "$initial" --initial-cluster-state "$state" --initial-cluster-token store-1 \
     --cert-file "$name.crt" --key-file "$name.key" --trusted-ca-file ca.crt --client-cert-auth \
     --peer-cert-file "$name.crt" --peer-key-file "$name.key" --peer-trusted-ca-file ca.crt --peer-client-cert-auth \
-    --bcrypt-cost 4 "$@" >>"$name.log" 2>&1 &
-  pids[$name]=$!
+    --bcrypt-cost 4)
+}
+start() { # NAME STATE INITIAL_CLUSTER [FLAGS...]
+  set_flags "$@"
+  etcd "${flags[@]}" "${@:4}" >>"$1.log" 2>&1 &
+  pids[$1]=$!
+}
+type_page() { # HEADING PLACEHOLDER VALUE
+  local block
+  block=$(awk -v heading="### $1" '/^##/ {here = $0 == heading} /^```/ {code = !code; next} here && code' "$recovery_page")
+  [ -n "$block" ] || fail "no commands below $1"
+  bash -ec "${block//$2/$3}"
 }
 stop() { kill "${pids[$1]}" && wait "${pids[$1]}" || true; unset "pids[$1]"; }
 
@@ -98,7 +110,7 @@ start m4 existing "$initial,m4=$(peer m4)"
 learns() { etcdctl member list | grep ', started, m4, .*, true$' >/dev/null; }
 until_it_works learns
 until_it_works is_removed "$(member_of "$(peer m4)")"
-stop m4
+stop m4; rm -r m4.data
 
 step "history is compacted, and every member's file is tidied"
 revision=$(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | head -1 | cut -d: -f2)
@@ -136,4 +148,27 @@ for name in m1 m2 m3; do start "$name" existing "$initial"; done
 until_it_works etcdctl endpoint health
 [ "$(etcdctl get greeting --print-value-only)" = hello ] || fail "the backup has another greeting"
 [ -z "$(etcdctl get while-two)" ] || fail "the backup knows what came later"
+
+step "a member is reset, and gets the data of the others"
+etcdctl put after restore >/dev/null
+stop m2
+type_page "Reset a member of the store" DATA_DIR m2.data
+start m2 existing "$initial"
+until_it_works knows "$(client m2)" after restore
+
+step "most members are lost, and the survivor is recovered"
+stop m2
+set_flags m2 new "$initial"
+export ETCDCTL_ENDPOINTS="$(client m1),$(client m3)"
+until_it_works etcdctl endpoint health
+if type_page "Recover the store" FLAGS "--yes ${flags[*]}" >last 2>&1; then fail "a cluster that serves was split"; fi
+grep -q 'the cluster lives' last || fail "refused with another text: $(cat last)"
+stop m1; stop m3
+type_page "Recover the store" FLAGS "--yes ${flags[*]}" >/dev/null
+start m2 new "$initial"
+export ETCDCTL_ENDPOINTS="$(client m2)"
+until_it_works is_added m4 "$(peer m4)"
+start m4 existing "m2=$(peer m2),m4=$(peer m4)"
+until_it_works is_promoted "$(member_of "$(peer m4)")"
+until_it_works knows "$(client m4)" after restore
 echo "operations: all of it worked"

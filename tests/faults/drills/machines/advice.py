@@ -180,7 +180,7 @@ def type_command(cluster: Cluster, place: Machine, subject: Machine, words: list
         case ["timedatectl", "set-ntp", "true"]:
             if not place.has_wrong_clock():
                 return False
-            place.set_clock("+0")
+            place.set_clock(place.right_offset)
         case _:
             raise Broken(Law.ADVICE, f"the operator cannot type `{shlex.join(words)}`")
     return True

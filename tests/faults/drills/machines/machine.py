@@ -46,6 +46,7 @@ class Machine:
         self.disk = Disk(root / label)
         self.folder = self.disk.path / "binnacle-data"
         self.clock = root / f"{label}.clock"
+        self.right_offset = "+0"
         self.log = logs / f"{label}.log"
         self.log.write_text("")
 
@@ -85,7 +86,7 @@ class Machine:
         return self.is_running() and "Ctrl-C stops" in self.output()
 
     def has_wrong_clock(self) -> bool:
-        return self.clock.exists() and self.clock.read_text() != "+0"
+        return self.clock.exists() and self.clock.read_text() != self.right_offset
 
     def set_clock(self, offset: str) -> None:
         require(FAKETIME.exists(), "libfaketime is not installed")

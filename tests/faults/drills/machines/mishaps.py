@@ -3,11 +3,12 @@
 import signal
 import time
 
+from . import client
 from .cluster import Cluster
 from .expectations import serving
 from .hardware import run
 from .machine import History, Machine
-from .outcome import require
+from .outcome import attempts, require
 from .script import step
 
 
@@ -81,6 +82,22 @@ def clock(_: Cluster, machine: Machine, offset: str) -> None:
     """Sets the clock: +0, -2h, +400d or 1970. The first time, the member must be stopped."""
     require(machine.clock.exists() or not machine.is_running(), f"{machine} runs with the real clock")
     machine.set_clock(f"-{int(time.time()) - 100}" if offset == "1970" else offset)
+
+
+@step
+def days_pass(cluster: Cluster, days: str) -> None:
+    """The right time is so many days after the drill's start, on all machines. Their members must be stopped."""
+    for machine in cluster.machines.values():
+        machine.right_offset = f"+{days}d"
+        clock(cluster, machine, machine.right_offset)
+
+
+@step
+def raise_corrupt(_: Cluster, machine: Machine) -> None:
+    """Raises the alarm CORRUPT through that member, as a comparison without a majority does."""
+    alarm = {"action": "ACTIVATE", "alarm": "CORRUPT"}
+    answers = (client.request(machine, 2379, "store/member", "/v3/maintenance/alarm", alarm) for _ in attempts())
+    require(any(answers), f"{machine} raises no alarm")
 
 
 @step

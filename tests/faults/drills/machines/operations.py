@@ -213,10 +213,10 @@ def write_config(cluster: Cluster, machine: Machine, setting: str) -> list[str]:
     return ["--config", "up.yaml"]
 
 
-def insist(machine: Machine, *arguments: str, done: str | None = None) -> str:
+def insist(machine: Machine, *arguments: str, done: str | None = None, answer: str = "") -> str:
     """Repeats a command, which an election can make fail. `done` is its error if an earlier attempt took effect."""
     for _ in attempts(pause_s=1):
-        typed = machine.type(*arguments)
+        typed = machine.type(*arguments, answer=answer)
         if typed.status == 0 or (done and done in typed.output):
             return typed.output
     raise Broken(Law.COMMANDS, f"`binnacle {shlex.join(arguments)}` keeps failing on {machine}: {typed.output}")

@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import advice, hardware, laws, script  # noqa: F401 - importing `advice` registers all steps
+from . import hardware, laws, page, script  # noqa: F401 - importing `page` registers all steps
 from .cluster import Cluster
 from .machine import note
 from .outcome import Broken, Invalid

@@ -1,0 +1,71 @@
+"""Types the commands of docs/guides/disaster-recovery.md as they are written.
+
+Each command ends with a comment such as `# on m2, m3`. Words in capitals are placeholders.
+"""
+
+import re
+import shlex
+from pathlib import Path
+
+from .advice import record_effect, type_command
+from .cluster import Cluster
+from .expectations import serving
+from .hardware import run
+from .machine import Machine, note
+from .operations import insist, type_invitation
+from .outcome import Broken, Invalid, Law, require
+from .script import step
+
+PAGE = Path(__file__).parents[4] / "docs/guides/disaster-recovery.md"
+LABELS = {"m1": "a", "m2": "b", "m3": "c"}
+
+
+@step
+def type_page(cluster: Cluster, heading: str) -> None:
+    """Types the commands below that heading of the page on disaster recovery. Its m1, m2 and m3 are a, b and c."""
+    placeholders = {"TARGET": str(cluster.root / "backup"), "KEY_FILE": str(cluster.root / "backup.key")}
+
+    for line in commands_below(heading):
+        command, _, comment = line.partition("# on ")
+        require(comment, f"`{line}` names no machine")
+
+        for name in comment.partition(":")[0].split(", "):
+            machine = cluster.machine(LABELS[name])
+            placeholders["ADDRESS"] = cluster.advertised(machine)
+            output = type_on(cluster, machine, [placeholders.get(word, word) for word in shlex.split(command)])
+            if invitation := re.search(r"--join (?P<URL>\S+) --token (?P<TOKEN>\S+)", output):
+                placeholders |= invitation.groupdict()
+
+
+def commands_below(heading: str) -> list[str]:
+    for section in re.split(r"^##+ ", PAGE.read_text(), flags=re.MULTILINE):
+        block = re.search(r"```sh\n(.*?)```", section, re.DOTALL)
+        if block and section.startswith(f"{heading}\n"):
+            return block[1].replace("\\\n", "").splitlines()
+    raise Invalid(f"{PAGE.name} has no commands below {heading!r}")
+
+
+def type_on(cluster: Cluster, machine: Machine, words: list[str]) -> str:
+    """Returns the output. Unlike a command of an advice, each one must succeed."""
+    output = ""
+    match words:
+        case ["binnacle", "up", "--join", *_]:
+            type_invitation(cluster, machine, shlex.join(words))
+            serving(cluster, machine)
+        case ["binnacle", "up", *_] | ["timedatectl", *_]:
+            require(type_command(cluster, machine, machine, words), f"`{shlex.join(words)}` is needless on {machine}")
+        case ["binnacle", "member", "token", *_]:
+            output = insist(machine, *words[1:])
+        case ["binnacle", "backup", "restore", *_]:
+            output = machine.succeed(*words[1:])
+            machine.is_lost = False
+            cluster.go_on_with(machine, cluster.saved[cluster.root / "backup"])
+        case ["binnacle", *arguments]:
+            output = insist(machine, *arguments, answer="yes")
+            record_effect(cluster, machine, machine, arguments, output)
+        case ["find", "binnacle-data/pki", *_]:
+            note(f"  {machine}$ {shlex.join(words)}")
+            run("env", "-C", machine.disk.path, *words)
+        case _:
+            raise Broken(Law.COMMANDS, f"the operator cannot type `{shlex.join(words)}`")
+    return output
