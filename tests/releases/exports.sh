@@ -6,15 +6,22 @@ cd "$(dirname "$0")/../.."
 work=$PWD/target/exports
 old=$work/$(git rev-parse --short=7 "$1")
 
+# JSON is an unstable output. The variable is for rustdoc alone, so that the compiler's earlier checks stay valid.
+mkdir -p "$work"
+printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n' >"$work/rustdoc"
+chmod +x "$work/rustdoc"
+export RUSTDOC=$work/rustdoc RUSTFLAGS="--cfg tokio_unstable" CARGO_TARGET_DIR=$PWD/target
+export RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow"
+
 # usage: describe SOURCE OUT   One pass for all crates: cargo-semver-checks would build the dependencies for each.
 describe() (
   cd "$1"
-  mapfile -t packages < <(find crates -name Cargo.toml | awk -F/ '{print "--package=" $(NF - 1)}' | grep -v =histogram)
-  rm -rf "$work/build/doc" "$2"
-  RUSTC_BOOTSTRAP=1 RUSTFLAGS='' \
-    RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow" \
-    cargo doc --quiet --locked --lib --no-deps "${packages[@]}" --target-dir "$work/build"
-  mv "$work/build/doc" "$2"
+  cargo doc --quiet --locked --workspace --lib --no-deps
+  rm -rf "$2" && mkdir "$2"
+  # `histogram` was a patch of a library.
+  for crate in $(find crates -name Cargo.toml | awk -F/ '$(NF - 1) != "histogram" { print $(NF - 1) }'); do
+    mv "$CARGO_TARGET_DIR/doc/$crate.json" "$2"
+  done
 )
 
 if [ ! -d "$old" ]; then
