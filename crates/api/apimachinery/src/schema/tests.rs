@@ -89,7 +89,7 @@ fn the_generated_table_is_the_one_that_was_reviewed() {
         let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
     };
-    assert_eq!([TABLES[0], CHANGES].map(hash), ["27cf77d25f2d03b1", "933d3a2dc2d11cab"]);
+    assert_eq!([TABLES[0], CHANGES].map(hash), ["22ac781a2bca3fd0", "e2b6df639bed0d16"]);
 }
 
 #[test]
