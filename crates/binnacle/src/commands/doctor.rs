@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result, bail};
 use futures_util::future::join_all;
 use http::Method;
 use machines::advice::Advice;
-use machines::health::Report;
-use machines::holdings::Comparison;
+use machines::service::health::Report;
+use machines::service::holdings::Comparison;
 use machines::{DATA_PATH, HEALTH_PATH};
 use terminal::{printable, say};
 

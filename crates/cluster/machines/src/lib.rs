@@ -10,8 +10,6 @@
 pub mod agreed;
 pub mod changes;
 pub mod folder;
-pub mod health;
-pub mod holdings;
 pub mod network;
 pub mod record;
 pub mod roster;

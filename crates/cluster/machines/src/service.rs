@@ -12,6 +12,9 @@
 //!
 //! Invariant: keys are returned only to `system:masters`, or after a use of the token has been recorded for a learner.
 
+pub mod health;
+pub mod holdings;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -37,7 +40,7 @@ use super::changes::{Change, Changes};
 use super::join::{Application, Joined, Welcome};
 use super::record::Shared;
 use super::roster::{Entry, Freshness, Roster};
-use super::{PREFIX, health, holdings, token};
+use super::{PREFIX, token};
 use crate::network::Host;
 
 pub struct Service {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use machines::advice::Advice;
 use machines::agreed::{Agreed, UP};
-use machines::holdings::{Comparison, Holdings};
+use machines::service::holdings::{Comparison, Holdings};
 use terminal::quoted;
 
 use super::Finding::{self, Fine, Problem, Warning};

@@ -1,6 +1,6 @@
 //! What lies around a member: its disk, clock, certificates, network, backup, and its way to webhooks.
 
-use machines::health::Report;
+use machines::service::health::Report;
 use pki::rotation::{Key, Phase};
 
 use super::Answer;

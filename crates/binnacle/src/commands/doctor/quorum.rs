@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use machines::holdings::Holdings;
+use machines::service::holdings::Holdings;
 
 use super::Finding::{self, Fine, Problem, Warning};
 use super::{Answer, advice};

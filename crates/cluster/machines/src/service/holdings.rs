@@ -12,11 +12,11 @@ use sha2::{Digest as _, Sha256};
 use terminal::{quoted, quoted_path};
 use tokio::time::timeout;
 
-use super::agreed::Agreed;
-use super::record::Shared;
-use super::roster::{Freshness, Roster};
-use super::service::Service;
+use super::Service;
+use crate::agreed::Agreed;
 use crate::network;
+use crate::record::Shared;
+use crate::roster::{Freshness, Roster};
 
 /// Below the timeout of `doctor`'s requests.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(15);

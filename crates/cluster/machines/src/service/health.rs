@@ -88,7 +88,7 @@ pub struct Webhook {
     pub error: Option<String>,
 }
 
-pub async fn report(member: &super::service::Service, client: &Client, server: &ApiServer) -> Result<Value> {
+pub async fn report(member: &super::Service, client: &Client, server: &ApiServer) -> Result<Value> {
     let pki = &member.pki;
     let data_dir = &member.setup.data_dir;
     let now_ms = || jiff::Timestamp::now().as_millisecond();
