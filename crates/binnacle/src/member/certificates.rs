@@ -165,7 +165,9 @@ pub(crate) fn write_kubeconfig(
     admin: &KeyPairFiles,
 ) -> Result<()> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
-    let credentials = Credentials::certificate(&read(&admin.certificate)?, &read(&admin.key)?);
+    let key = read(&admin.key)?;
+    let key = pki::as_sec1(&key).unwrap_or(key);
+    let credentials = Credentials::certificate(&read(&admin.certificate)?, &key);
     let authority = read(&pki.trusted()?)?;
     let mut kubeconfig = KubeConfig::default();
     for (name, url) in servers {

@@ -4,5 +4,7 @@
 #![doc(hidden)]
 
 mod folder;
+mod key_format;
 
 pub use self::folder::*;
+pub use self::key_format::as_sec1;
