@@ -228,7 +228,14 @@ fn read_lineage(disk: &dyn Disk, path: &Path) -> Result<Option<Lineage>, StartEr
     let text = line.split(' ').next().filter(|text| with_checksum(text) == line);
     match text.and_then(Lineage::parse) {
         Some(lineage) => Ok(Some(lineage)),
-        None => Err(StartError::Corrupt { file: path.to_owned(), offset: 0 }),
+        None => {
+            let advice =
+                "the file is damaged. Copy it from another member; a cluster of one starts without it";
+            Err(StartError::Io {
+                path: path.to_owned(),
+                source: io::Error::new(io::ErrorKind::InvalidData, advice),
+            })
+        }
     }
 }
 

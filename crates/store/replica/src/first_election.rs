@@ -21,7 +21,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(15);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay between the campaigns of members that started at the same time.
 const RANK_DELAY: Duration = Duration::from_millis(60);
-/// If a campaign does not produce a leader within this and a random time, it is repeated.
+/// If a campaign does not produce a leader within this and a random time, it is repeated. The time doubles,
+/// because a new campaign voids the votes that a slow disk is still syncing.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 const RETRY_JITTER_MS_MAX: u64 = 250;
 
@@ -61,6 +62,7 @@ async fn campaign(cluster: &Cluster, voters: &[u64], rank: usize) {
     let me = cluster.me();
     let deadline = Instant::now() + cluster.election_timeout();
     let mut pause = RANK_DELAY * u32::try_from(rank).unwrap_or(0);
+    let mut retry_after = RETRY_AFTER;
     while Instant::now() < deadline {
         let answers = voters.iter().filter(|id| **id != me).map(|id| is_voting(cluster, *id));
         let reachable = join_all(answers).await.into_iter().filter(|answers| *answers).count();
@@ -74,7 +76,8 @@ async fn campaign(cluster: &Cluster, voters: &[u64], rank: usize) {
         }
         // With slow disks, every member may have voted for itself; a random pause resolves such a tie.
         pause = Duration::from_millis(rand::random_range(0..RETRY_JITTER_MS_MAX));
-        tokio::time::sleep(RETRY_AFTER).await;
+        tokio::time::sleep(retry_after).await;
+        retry_after *= 2;
     }
 }
 

@@ -17,6 +17,7 @@ use crate::lineage::{Admission, Call, Lineage};
 use crate::peers::meter::Meter;
 use crate::peers::{CLUSTER_KEY, FROM_KEY, LINEAGE_KEY, REMOVED_TEXT, TO_KEY};
 use crate::raft::node_of;
+use crate::storage::Storage;
 
 /// What a call shows its sender to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,7 +124,7 @@ impl Service {
     /// other members refuse it, because members that `--force-new-cluster` left behind may elect one of themselves.
     pub(super) fn check_leader<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         if id(request, CLUSTER_KEY)? != self.cluster.config.identity.cluster_id
-            && yields_to_former_cluster(&self.cluster)
+            && yields_to_former_cluster(&self.cluster, &self.storage)
         {
             self.stop_for_other_history(id(request, FROM_KEY)?);
         }
@@ -164,8 +165,10 @@ impl Service {
 /// Whether the call of another cluster's leader stops this member. Restored data has another cluster id, and a
 /// certificate shows that the caller is no stranger at a reused port. Once the member has acknowledged a write, it
 /// goes on: then the former members are the ones that came back by mistake.
-pub(crate) fn yields_to_former_cluster(cluster: &Cluster) -> bool {
-    cluster.peers.lineage.get().is_just_restored() && cluster.peers.tls.lock().is_some() && is_alone(cluster)
+pub(crate) fn yields_to_former_cluster(cluster: &Cluster, storage: &Storage) -> bool {
+    cluster.peers.lineage.get().is_just_restored()
+        && cluster.peers.tls.lock().is_some()
+        && storage.state.with_core(|core| core.position.membership.nodes().count() == 1)
 }
 
 fn is_alone(cluster: &Cluster) -> bool {

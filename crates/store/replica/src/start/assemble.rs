@@ -191,9 +191,13 @@ pub(super) async fn assemble(
         lifetime,
     };
     serve_peers(&parts, listeners, Arc::new(removed_by_force));
-    if peer_server::yields_to_former_cluster(&parts.cluster) {
+    if peer_server::yields_to_former_cluster(&parts.cluster, &parts.storage) {
         // If that cluster still runs, its leader calls within this time.
         tokio::time::sleep(2 * election_timeout).await;
+        if parts.fatal.is_set() {
+            // It writes nothing, so the next start listens again.
+            return Ok(Handle::new(parts));
+        }
     }
 
     start_tasks(&parts);

@@ -14,27 +14,18 @@ fn slow_elections(config: &mut replica::Config) {
     config.election_timeout_ms = 6_000;
 }
 
-#[tokio::test]
-async fn a_single_member_leads_at_once_and_answers() {
-    let started = Instant::now();
-    let cluster = Cluster::start_with(1, slow_elections).await;
-    let elected = started.elapsed();
-    assert_eq!(put(cluster.handle(0), "a", "1").await, 2);
-    assert_eq!(get(cluster.handle(0), "a").await.as_deref(), Some("1"));
-    assert!(elected < Duration::from_secs(3), "led after {elected:?}");
+/// Longer than a test waits for a leader.
+fn no_election_by_timer(config: &mut replica::Config) {
+    config.election_timeout_ms = 600_000;
 }
 
 #[tokio::test]
-async fn three_members_that_start_together_have_a_leader_well_under_an_election_timeout() {
-    let mut cluster = Cluster::prepare(3, slow_elections);
-    let started = Instant::now();
-    for index in 0..3 {
-        cluster.launch(index).await;
+async fn members_that_start_together_do_not_wait_for_an_election_timeout() {
+    for count in [1, 3] {
+        let cluster = Cluster::start_with(count, no_election_by_timer).await;
+        assert_eq!(put(cluster.handle(0), "a", "1").await, 2);
+        assert_eq!(get(cluster.handle(0), "a").await.as_deref(), Some("1"));
     }
-    let launched = started.elapsed();
-    cluster.leader().await;
-    let elected = started.elapsed() - launched;
-    assert!(elected < Duration::from_secs(3), "elected after {elected:?}, launched after {launched:?}");
 }
 
 #[tokio::test]
