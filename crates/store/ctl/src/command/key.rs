@@ -277,8 +277,8 @@ pub(crate) fn parse_get(line: &Line) -> Result<RangeRequest, Failure> {
         _ => return Err(Failure::feature(format!("bad sort target {sort_by}"))),
     };
     let sort_order = match order.to_uppercase().as_str() {
-        "" if sort_target == SortTarget::Key => SortOrder::None,
-        "" | "ASCEND" => SortOrder::Ascend,
+        "" => SortOrder::None,
+        "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
         _ => return Err(Failure::feature(format!("bad sort order {order}"))),
     };
