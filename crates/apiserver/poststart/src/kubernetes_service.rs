@@ -235,7 +235,9 @@ async fn ensure_slice(
     let fits = |other: &Value| {
         let ours = slice(NAME);
         let [ours, other] = [&ours, other].map(EndpointSlice::of);
-        ours.ports().json() == other.ports().json() && ours.address_type() == other.address_type()
+        // The last kube-apiserver that stops leaves the slice without ports and endpoints.
+        let can_share = other.endpoints().is_empty() || ours.ports().json() == other.ports().json();
+        can_share && ours.address_type() == other.address_type()
     };
     let mut name = NAME.to_owned();
     let item = format!("{NAMESPACE}/{NAME}");
@@ -253,6 +255,7 @@ async fn ensure_slice(
         }
         endpoints.extend((!known).then(|| json!({"addresses": [address], "conditions": {"ready": true}})));
         let mut new = current.clone();
+        EndpointSliceMut::of(&mut new).ports().set_json(slice(NAME)["ports"].take());
         EndpointSliceMut::of(&mut new).endpoints().set_json(endpoints.into());
         Some(new)
     })

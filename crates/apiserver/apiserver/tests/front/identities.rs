@@ -124,6 +124,14 @@ async fn pods_find_every_member_under_an_address_that_they_can_reach() {
     let endpoints = slice["endpoints"].as_array().unwrap().iter();
     let addresses: Vec<&Value> = endpoints.map(|endpoint| &endpoint["addresses"][0]).collect();
     assert_eq!(addresses, ["192.0.2.1", "192.0.2.2"]);
+
+    // As the last kube-apiserver that stops leaves it.
+    let emptied = json!({"metadata": slice["metadata"], "addressType": "IPv4"});
+    let put = http::Request::put(path).body(crate::fixture::body(emptied.to_string())).unwrap();
+    assert_eq!(member.send(&root(), put).await.code, 200);
+    let filled = start([192, 0, 2, 3]).await.get(&root(), path).await.body;
+    assert_eq!(filled["ports"], slice["ports"]);
+    assert_eq!(filled["endpoints"][0]["addresses"][0], "192.0.2.3");
 }
 
 #[tokio::test]
