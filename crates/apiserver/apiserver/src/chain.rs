@@ -72,7 +72,9 @@ pub(crate) async fn handle(server: &ApiServer, origin: &Origin, request: Request
         return without_body(audit.finish(response, info.is_long_running()).await);
     }
     let compresses = head.accepts_gzip && server.config().feature_gates.is_on("APIResponseCompression");
-    audit.finish(compression::gzip(response, compresses), info.is_long_running()).await
+    let mut response = audit.finish(compression::gzip(response, compresses), info.is_long_running()).await;
+    server.proxies().hand_over_watch(&mut response);
+    response
 }
 
 /// Catches panics and enforces the deadline around `run_filters`.

@@ -65,7 +65,6 @@ pub(crate) fn dispatch(
     request: Authorized,
 ) -> BoxFuture<'_, Result<Response<Body>, Status>> {
     Box::pin(async move {
-        let custom = request.resource().and_then(|resource| resource.custom.clone());
         let skipped =
             request.resource().and_then(|resource| conversion::skipped(server.cacher().webhooks(), resource));
         if let Some(why) = skipped {
@@ -73,11 +72,7 @@ pub(crate) fn dispatch(
                 .notes()
                 .warn(format!("skipped the conversion webhook, so only apiVersion is converted: {why}"));
         }
-        let mut response = route(server, request).await?;
-        if let Some(warning) = custom.and_then(|custom| custom.deprecation()) {
-            render::warn(&mut response, &[warning]);
-        }
-        Ok(response)
+        route(server, request).await
     })
 }
 
@@ -103,6 +98,9 @@ async fn route(server: &ApiServer, request: Authorized) -> Result<Response<Body>
         return Box::pin(history::get(call, store.as_ref())).await;
     }
     call.check_path(&verb)?;
+    if let Some(warning) = resource.custom.as_ref().and_then(|custom| custom.deprecation()) {
+        call.request.notes().warn(warning);
+    }
     if !call.subresource.is_empty() {
         return subresource::dispatch(call, &verb).await;
     }
@@ -154,7 +152,13 @@ impl<'a> Call<'a> {
         }
         let across = self.resource.namespaced && self.namespace.is_empty();
         if across && !matches!(verb, "list" | "watch") {
-            return Err(Status::http_method_not_allowed());
+            // Only the collection of a built-in kind has a route there, for GET.
+            let has_route = self.name.is_empty() && self.resource.custom.is_none();
+            return Err(if has_route {
+                Status::http_method_not_allowed()
+            } else {
+                Status::no_such_resource()
+            });
         }
         if verb == "create" && segments == 2 {
             return Err(Status::http_method_not_allowed());

@@ -232,7 +232,9 @@ impl Context {
             let state = self.0.state.lock();
             (state.authentication_failure.is_some(), state.panicked)
         };
-        let streams = long_running && code.is_success() && response.body().size_hint().exact().is_none();
+        let streams = long_running
+            && code < StatusCode::MULTIPLE_CHOICES
+            && response.body().size_hint().exact().is_none();
         if streams {
             self.emit(Stage::ResponseStarted, Some(code)).await;
             return response.map(|inner| AuditedBody { inner, context: self, code }.boxed_unsync());

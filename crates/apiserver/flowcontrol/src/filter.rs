@@ -141,7 +141,7 @@ impl FlowControl {
     pub fn track(&self, info: &RequestInfo, response: Response<Body>) -> Response<Body> {
         match self {
             FlowControl::PriorityAndFairness { levels, .. }
-                if info.verb == "watch" && response.status().is_success() =>
+                if info.verb == "watch" && response.status() < StatusCode::MULTIPLE_CHOICES =>
             {
                 watches::Watches::track(levels.watches(), info, response)
             }

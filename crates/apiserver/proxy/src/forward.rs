@@ -29,6 +29,7 @@ use crate::kubelet::Kubelets;
 use crate::links::Rewriter;
 use crate::throttle::Throttled;
 use crate::websocket::log::LogSession;
+use crate::websocket::watch::WatchSession;
 use crate::websocket::{Session, upgrade_of};
 
 /// Limit of upgraded connections.
@@ -90,13 +91,23 @@ impl Proxies {
         let client = request.parts().extensions.get::<OnUpgrade>().cloned();
         let client = client.ok_or_else(|| Status::internal("this connection cannot be upgraded"))?;
         let (slot, switched) = (self.slot()?, session.response());
-        self.spawn_upgraded(slot, async move { session.run(TokioIo::new(client.await?), log).await });
+        self.spawn_upgraded(Some(slot), async move { session.run(TokioIo::new(client.await?), log).await });
         Ok(switched)
+    }
+
+    /// If the response is a watch over a websocket, sends its events after the upgrade. Like other watches, it takes
+    /// no slot.
+    #[doc(hidden)]
+    pub fn hand_over_watch(&self, response: &mut Response<Body>) {
+        if let Some(session) = response.extensions_mut().remove::<WatchSession>() {
+            let events = std::mem::replace(response.body_mut(), response::empty());
+            self.spawn_upgraded(None, session.run(events));
+        }
     }
 
     fn spawn_upgraded(
         &self,
-        slot: OwnedSemaphorePermit,
+        slot: Option<OwnedSemaphorePermit>,
         connection: impl Future<Output = Result<(), outbound::BoxError>> + Send + 'static,
     ) {
         self.sessions.spawn_isolated("upgraded connection", async move {
@@ -233,7 +244,7 @@ fn upgrade_connection(
         Session::response,
     );
     let bytes_per_s_max = proxies.bytes_per_s_max;
-    proxies.spawn_upgraded(slot, async move {
+    proxies.spawn_upgraded(Some(slot), async move {
         let (client, server) =
             tokio::try_join!(client.map_err(outbound::BoxError::from), outbound::upgraded(&mut response))?;
         let (mut client, mut server) =

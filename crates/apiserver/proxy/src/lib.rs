@@ -12,3 +12,4 @@ mod throttle;
 mod websocket;
 
 pub use forward::{ForwardError, ForwardedRequest, Proxies};
+pub use websocket::watch::WatchSession;

@@ -5,9 +5,10 @@
 //! messages. Clients with older subprotocols are forwarded unchanged, because kubelets support those.
 //! Invariants: the client is upgraded only after the kubelet was. If the kubelet disconnects, the session ends with a
 //! failure, not as if the command had succeeded. Source: apiserver util/proxy `streamtranslator.go`, `streamtunnel.go`.
-//! Not here: frames (`spdy.rs`), logs (`websocket/log.rs`).
+//! Not here: frames (`spdy.rs`), logs and watches (`websocket/`).
 
 pub(crate) mod log;
+pub(crate) mod watch;
 
 use std::convert::Infallible;
 use std::io;
@@ -189,9 +190,30 @@ fn switching(accept: HeaderValue, protocol: Option<&'static str>) -> Response<Bo
 
 async fn open<C: AsyncRead + AsyncWrite + Unpin>(client: C) -> (ToClient<C>, FromClient<C>) {
     let config = WebSocketConfig::default()
+        .read_buffer_size(PIECE_BYTES)
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX));
     WebSocketStream::from_raw_socket(client, Role::Server, Some(config)).await.split()
+}
+
+/// A session in which only the server has something to say.
+async fn send_only<C>(
+    client: C,
+    sending: impl AsyncFnOnce(&mut ToClient<C>) -> Result<(), BoxError>,
+) -> Result<(), BoxError>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+{
+    let (mut to_client, mut from_client) = open(client).await;
+    // Reading answers the client's pings, and notices its end while the server is silent.
+    let listening = async {
+        while message(&mut from_client).await?.is_some() {}
+        Ok::<(), BoxError>(())
+    };
+
+    let ended = tokio::select! { ended = sending(&mut to_client) => ended, ended = listening => ended };
+    drop(tokio::time::timeout(CLOSE_TIMEOUT, close(&mut from_client, &mut to_client)).await);
+    ended
 }
 
 /// Reads until the client has received the end. If a connection is closed with unread input, it is reset, and the

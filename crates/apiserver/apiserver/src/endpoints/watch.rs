@@ -4,7 +4,8 @@
 //! - Nothing is buffered for a client that does not read; its cursor stays behind until its version is too old.
 //! - Events are in the order of revisions. A bookmark is sent only after all events up to its revision.
 //! - Headers are sent before the first event.
-//! - For a client in this process, each object's text is a separate chunk without a copy.
+//! - For a client in this process, each object's text is a separate chunk without a copy. Other clients get chunks of
+//!   whole events.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -71,7 +72,7 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
         Ok(beginning) => beginning,
         // As upstream: from here on, errors are events. client-go's RetryWatcher would repeat a plain 410 for ever.
         Err(status) if matches!(status.code, 410 | 504) => {
-            return Ok(respond(output.format, full(error_frame(output.format, &status))));
+            return respond(&call, output.format, full(error_frame(output.format, &status)));
         }
         Err(status) => return Err(status),
     };
@@ -121,7 +122,7 @@ pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
         let bytes = watcher.next().await?;
         Some((Ok::<_, BoxError>(Frame::data(bytes)), watcher))
     });
-    Ok(respond(output.format, StreamBody::new(frames).boxed_unsync()))
+    respond(&call, output.format, StreamBody::new(frames).boxed_unsync())
 }
 
 /// Names everything on which the encoding of events depends, so that watches with the same name can share it. `None`:
@@ -136,14 +137,14 @@ fn shared_form(call: &Call<'_>, output: &OutputFormat, labels: &str, fields: &st
     Some(format!("{api_version} {plural} {output:?} {namespace:?} {labels:?} {fields:?}").into())
 }
 
-fn respond(format: Format, body: Body) -> Response<Body> {
+fn respond(call: &Call<'_>, format: Format, body: Body) -> Result<Response<Body>, Status> {
     let mut response = Response::new(body);
     let content_type = match format {
         Format::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         Format::Json | Format::Yaml => apirequest::negotiate::JSON,
     };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
+    proxy::WatchSession::offer(call.request.parts(), response, format != Format::Protobuf)
 }
 
 /// The start of the watch: a state, or a revision.

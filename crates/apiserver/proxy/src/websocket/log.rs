@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::tungstenite::Message;
 
-use super::{CLOSE_TIMEOUT, accept, close, is_asked_for, message, offered_protocols, open, switching};
+use super::{accept, is_asked_for, offered_protocols, send_only, switching};
 
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
@@ -50,26 +50,18 @@ impl LogSession {
     where
         C: AsyncRead + AsyncWrite + Unpin,
     {
-        let (mut to_client, mut from_client) = open(client).await;
         let is_text = self.protocol == Some(BASE64);
         let encode =
-            |piece| if is_text { Message::text(STANDARD.encode(piece)) } else { Message::Binary(piece) };
-        let sending = async {
+            move |piece| if is_text { Message::text(STANDARD.encode(piece)) } else { Message::Binary(piece) };
+        send_only(client, async move |to_client| {
             to_client.send(encode(Bytes::new())).await?;
             while let Some(frame) = log.frame().await {
                 if let Ok(piece) = frame?.into_data() {
                     to_client.send(encode(piece)).await?;
                 }
             }
-            Ok::<(), BoxError>(())
-        };
-        // Reading answers the client's pings, and notices its end while the log is silent.
-        let listening = async {
-            while message(&mut from_client).await?.is_some() {}
-            Ok::<(), BoxError>(())
-        };
-        let ended = tokio::select! { ended = sending => ended, ended = listening => ended };
-        drop(tokio::time::timeout(CLOSE_TIMEOUT, close(&mut from_client, &mut to_client)).await);
-        ended
+            Ok(())
+        })
+        .await
     }
 }
