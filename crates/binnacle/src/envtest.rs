@@ -49,7 +49,7 @@ pub(crate) fn clients() -> Result<apiserver::command::Clients> {
     Ok(Box::new(move |api, stop| {
         let identity = format!("kube-apiserver-{}", std::process::id());
         let scheduler = nodes.map(|_| {
-            let client = member::local_client(&api, "system:kube-scheduler", &[], "binnacle-scheduler");
+            let client = member::local_client(&api, "system:kube-scheduler", &[], scheduler::USER_AGENT);
             scheduler::run(
                 client,
                 scheduler::Config { identity: identity.clone(), ..Default::default() },

@@ -271,7 +271,7 @@ fn follow_scheduler(
     parts: &CancellationToken,
     ended: &CancellationToken,
 ) -> impl Future<Output = Result<()>> + use<> {
-    let client = local_client(api, "system:kube-scheduler", &[], "binnacle-scheduler");
+    let client = local_client(api, "system:kube-scheduler", &[], scheduler::USER_AGENT);
     let scheduler = live::follow(live.plan.subscribe(), parts.clone(), move |plan, stop| {
         let config = scheduler::Config {
             identity: plan.name.clone(),
@@ -313,7 +313,7 @@ pub(crate) fn run_controllers(
     nodes: Option<u32>,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let client = local_client(api, "system:kube-controller-manager", &[], "binnacle-controllers");
+    let client = local_client(api, "system:kube-controller-manager", &[], controllers::USER_AGENT);
     let server = api.clone();
     let of_account = move |account: &str| {
         let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system"];
@@ -321,7 +321,7 @@ pub(crate) fn run_controllers(
             &server,
             &format!("system:serviceaccount:kube-system:{account}"),
             &groups,
-            "binnacle-controllers",
+            controllers::USER_AGENT,
         )
     };
     let identities = controllers::Identities::Local(Arc::new(of_account));

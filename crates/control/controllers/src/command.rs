@@ -172,7 +172,7 @@ fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error
         let transport = Transport::connect(endpoint)?;
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
-        let client = Client::new(transport, "binnacle-controllers");
+        let client = Client::new(transport, crate::agent::USER_AGENT);
         let nodes =
             OptionFuture::from((flags.nodes > 0).then(|| {
                 simulator::simulate(client.clone(), &identity, false, flags.nodes, shutdown.clone())

@@ -9,6 +9,7 @@
 //! (crates/control/scheduler).
 
 // Starting and selecting the controllers.
+mod agent;
 pub mod command;
 mod identities;
 mod registry;
@@ -31,6 +32,7 @@ mod tuning;
 #[cfg(test)]
 mod test_cluster;
 
+pub use agent::USER_AGENT;
 pub use auth::signer::Signer;
 pub use identities::{ClientOfAccount, Identities};
 pub use nodes::node_ipam::PodRanges;

@@ -168,7 +168,7 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
         }
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
-        let client = Client::new(transport, "binnacle-scheduler");
+        let client = Client::new(transport, crate::agent::USER_AGENT);
         let pages = Pages { monitor: monitor.clone(), configuration: settings.to_value() };
         let server = flags.common.server(SECURE_PORT, &client, pages).await?;
         let serving = CancellationToken::new();

@@ -7,6 +7,7 @@
 
 // Tasks and I/O.
 pub mod account;
+mod agent;
 pub mod command;
 mod configuration;
 mod extender;
@@ -52,6 +53,7 @@ use futures_util::future::BoxFuture;
 use kubeclient::{Client, LeaderConfig, LeaderElector, Term};
 use tokio_util::sync::CancellationToken;
 
+pub use agent::USER_AGENT;
 pub use configuration::{Config, ConfigurationError, Settings};
 pub use monitor::Monitor;
 

@@ -72,7 +72,7 @@ pub(super) fn extenders(file: &Section<'_>) -> Result<(Vec<Extender>, Vec<String
         extenders.push(Extender {
             url: url.to_owned(),
             path: path.to_owned(),
-            client: Client::new(transport, "binnacle-scheduler")
+            client: Client::new(transport, crate::agent::USER_AGENT)
                 .with_timeout(timeout.unwrap_or(EXTENDER_TIMEOUT)),
             filter_verb: verb("filterVerb")?,
             prioritize_verb,
