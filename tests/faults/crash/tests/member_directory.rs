@@ -12,7 +12,7 @@ use replica::crash_suite;
 use serde_json::json;
 
 /// For a short run. `cargo xtask deep` tries more.
-const STATES: u64 = 8_000;
+const STATES: u64 = 12_000;
 const SEED: u64 = 2_000_000;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -20,6 +20,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_power_cut_takes_back_what_a_member_promised() {
     let (states, seed) = (setting("CRASH_STATES", STATES), setting("CRASH_SEED", SEED));
     let runtime =

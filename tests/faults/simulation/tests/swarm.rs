@@ -55,6 +55,7 @@ fn check(plan: &Plan) -> Report {
 }
 
 #[test]
+#[ignore = "long"]
 fn seeds_of_the_swarm_violate_nothing() {
     let first = number("SEED").unwrap_or(1);
     let seeds = number("SEEDS").unwrap_or(SEEDS);
@@ -75,6 +76,7 @@ fn seeds_of_the_swarm_violate_nothing() {
 /// Found by seed 3: a new leader tried to reach the disconnected old one without a pause, until its host had no free
 /// port.
 #[test]
+#[ignore = "long"]
 fn a_member_that_cannot_be_reached_is_tried_with_pauses() {
     let kind = Kind::Partition(Target::One(0));
     check(&Plan { faults: vec![Fault { at_ms: 1_266, lasts_ms: 1_330, kind }], ..Plan::draw(3) });
@@ -82,6 +84,7 @@ fn a_member_that_cannot_be_reached_is_tried_with_pauses() {
 
 /// An operator adds, promotes, removes and replaces members; a machine is lost for ever, and a disk is replaced.
 #[test]
+#[ignore = "long"]
 fn members_that_come_and_go_violate_nothing_and_the_run_is_the_same_twice() {
     let report = check_twice(&Plan::draw(106));
     assert!(
@@ -92,6 +95,7 @@ fn members_that_come_and_go_violate_nothing_and_the_run_is_the_same_twice() {
 
 /// A bit of a state file is flipped.
 #[test]
+#[ignore = "long"]
 fn a_disk_that_flips_a_bit_of_a_state_violates_nothing_and_the_run_is_the_same_twice() {
     let report = check_twice(&Plan::draw(111));
     assert!(report.states_damaged > 0, "no disk flipped anything: the seed proves nothing");
@@ -100,6 +104,7 @@ fn a_disk_that_flips_a_bit_of_a_state_violates_nothing_and_the_run_is_the_same_t
 /// A member that was removed before it had received any entry once ran on for ever. In this run a disk also loses a
 /// synced write.
 #[test]
+#[ignore = "long"]
 fn a_member_that_was_removed_before_it_knew_anything_ends_and_the_run_is_the_same_twice() {
     let report = check_twice(&Plan::draw(808));
     assert!(report.removed_ended > 0, "nobody was removed: the seed proves nothing");
@@ -108,6 +113,7 @@ fn a_member_that_was_removed_before_it_knew_anything_ends_and_the_run_is_the_sam
 
 /// Clocks have different speeds and jump, and the wall clock shows random times.
 #[test]
+#[ignore = "long"]
 fn clocks_that_are_wrong_violate_nothing_and_the_run_is_the_same_twice() {
     let report = check_twice(&Plan::draw(305));
     assert!(report.leases_expired > 0, "no lease ended: the seed proves nothing");
@@ -115,6 +121,7 @@ fn clocks_that_are_wrong_violate_nothing_and_the_run_is_the_same_twice() {
 
 /// Users and their permissions change while authentication is switched on and off.
 #[test]
+#[ignore = "long"]
 fn users_whose_rights_change_are_told_what_is_so_and_the_run_is_the_same_twice() {
     let report = check_twice(&Plan::draw(321));
     assert!(report.user_changes > 10, "hardly anything was changed: the seed proves little");
@@ -123,6 +130,7 @@ fn users_whose_rights_change_are_told_what_is_so_and_the_run_is_the_same_twice()
 
 /// With very small buffers, members read log, events and snapshots back from disk.
 #[test]
+#[ignore = "long"]
 fn members_that_keep_next_to_nothing_in_memory_violate_nothing_and_the_run_is_the_same_twice() {
     let small = |plan: &Plan| {
         let buffers = plan.settings.buffers;
@@ -135,6 +143,7 @@ fn members_that_keep_next_to_nothing_in_memory_violate_nothing_and_the_run_is_th
 
 /// A snapshot goes over a narrow link whose connections break, while the other members answer.
 #[test]
+#[ignore = "long"]
 fn a_member_behind_a_narrow_link_catches_up_during_the_fault() {
     let is_wanted = |plan: &Plan| {
         plan.weather.is_some_and(|weather| weather.situation == Situation::NarrowSnapshot)
@@ -144,12 +153,14 @@ fn a_member_behind_a_narrow_link_catches_up_during_the_fault() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_300_ms_apart_answer_and_replace_their_leader() {
     let is_wanted = |plan: &Plan| plan.weather.is_some_and(|weather| weather.round_trip_ms == 300);
     check(&weather_seeds().map(Plan::draw).find(is_wanted).unwrap());
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_disk_hangs_hands_over() {
     let is_wanted =
         |plan: &Plan| plan.weather.is_some_and(|weather| weather.situation == Situation::HungDisk);
@@ -193,6 +204,7 @@ fn members_with_slow_disks_replace_their_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_connected_majority_serves_under_any_matrix() {
     let seeds = number("SEEDS").unwrap_or(2) as usize;
     for seed in matrix_seeds(number("SEED").unwrap_or(0)).take(seeds) {

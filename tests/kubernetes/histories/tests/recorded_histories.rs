@@ -5,17 +5,26 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 
 #[test]
+#[ignore = "long"]
 fn recorded_histories_end_as_with_the_real_programs() -> Result<()> {
-    check("recordings")
+    check("recordings", 1)
 }
 
 #[test]
+#[ignore = "long"]
 fn recorded_histories_of_1_37_end_as_with_its_programs() -> Result<()> {
-    check("recordings-1.37")
+    check("recordings-1.37", 1)
 }
 
-fn check(folder: &str) -> Result<()> {
+#[test]
+fn a_sample_ends_as_with_the_real_programs() -> Result<()> {
+    check("recordings", 16)
+}
+
+/// Takes one of each `step` runs.
+fn check(folder: &str, step: usize) -> Result<()> {
     let runs = histories::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))?;
+    let runs: Vec<_> = runs.into_iter().step_by(step).collect();
     ensure!(!runs.is_empty());
     let report = histories::check(&runs, 0)?;
     ensure!(report.failures.is_empty(), "\n{report}");

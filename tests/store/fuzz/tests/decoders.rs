@@ -17,6 +17,7 @@ const TIME_OF_EACH: Duration = Duration::from_secs(2);
 static ALONE: Mutex<()> = Mutex::new(());
 
 #[test]
+#[ignore = "long"]
 fn no_decoder_is_hurt_by_what_it_reads() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let seed = std::env::var("FUZZ_SEED").map_or(SEED, |seed| seed.parse().unwrap());
