@@ -175,6 +175,7 @@ pub fn record_update_across<'a>(
     }
     let nothing = if live.is_object() { Value::Null } else { write.nothing() };
     let live = if live.is_object() { live } else { &nothing };
+    managed.inherit(write.manager);
     versions.reconcile(write, &mut managed);
     let elsewhere = versions.compare(write, &managed, live, new);
     let elsewhere = elsewhere.inspect_err(|_| {

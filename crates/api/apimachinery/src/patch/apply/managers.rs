@@ -19,6 +19,12 @@ use crate::{Value, managed_fields, meta, time};
 
 const UPDATE_MANAGERS_MAX: usize = 10;
 const OLD_MANAGER: &str = "ancient-changes";
+/// The managers of Kubernetes' programs, and the names under which ours wrote until release 0.2.0.
+const FORMER_NAMES: &[(&str, &str)] = &[
+    ("kube-controller-manager", "binnacle-controllers"),
+    ("kube-scheduler", "binnacle-scheduler"),
+    ("kubelet", "binnacle-nodes"),
+];
 
 /// The manager: a name, how it wrote, in which version (updates only), through which subresource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,6 +169,20 @@ impl Entry {
 }
 
 impl Managers {
+    /// Gives `name` the fields that it owns under its former name.
+    pub(super) fn inherit(&mut self, name: &str) {
+        let Some((_, former)) = FORMER_NAMES.iter().find(|(current, _)| *current == name) else { return };
+        let inherited: Vec<_> = self.entries.extract_if(.., |manager, _| manager.name == *former).collect();
+
+        for (manager, mut owned) in inherited {
+            let manager = Manager { name: name.to_owned(), ..manager };
+            if let Some(own) = self.entries.remove(&manager) {
+                owned = Owned { fields: own.fields.with(owned.fields.set().clone()), ..own };
+            }
+            self.entries.insert(manager, owned);
+        }
+    }
+
     pub(super) fn read(object: &Value) -> Option<Managers> {
         meta::of(object).field("managedFields").map_or(Some(Managers::default()), Managers::of)
     }

@@ -159,6 +159,20 @@ fn updates_take_ownership_and_apply_sees_them() {
 }
 
 #[test]
+fn a_controller_takes_over_the_fields_of_its_former_name() {
+    let mut live = map(json!({"k": "1"}));
+    record_update(configmap("binnacle-controllers"), &Value::Null, &mut live);
+
+    let mut by_user = map(json!({"k": "1", "l": "2"}));
+    record_update(configmap("user"), &live, &mut by_user);
+    assert!(owners(&by_user).contains("binnacle-controllers/Update"));
+
+    let mut updated = map(json!({"k": "1", "l": "2"}));
+    record_update(configmap("kube-controller-manager"), &live, &mut updated);
+    assert_eq!(owners(&updated), r#"kube-controller-manager/Update: {"f:data":{".":{},"f:k":{},"f:l":{}}}"#);
+}
+
+#[test]
 fn an_object_that_nobody_tracked_belongs_to_before_first_apply() {
     let live = stored(map(json!({"k": "1"})));
     let error = apply(configmap("a"), &live, &map(json!({"k": "2"})), false).unwrap_err();
