@@ -13,6 +13,7 @@ if [ "${1:-}" != --inside ]; then
 fi
 
 binnacle=$2 address=10.123.0.1 node=worker
+lives=$(realpath "$(dirname "$0")/pod_lives.py")
 cd "$work"
 fail() { tail -n 12 logs/*.log >&2 || true; echo "kubelet: $*" >&2; exit 1; }
 # Repeats a command until it succeeds, for two minutes at most.
@@ -38,7 +39,7 @@ ip address add $address/24 dev uplink
 ip link set uplink up
 
 step "binnacle up"
-"$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
+"$binnacle" up --dir cluster --advertise $address --nodes 1 --status-page off >logs/binnacle.log 2>&1 &
 export KUBECONFIG=$work/cluster/admin.kubeconfig
 until_it_works kubectl get --raw /readyz
 
@@ -60,6 +61,10 @@ read -ra kubelet < <(tail -1 logs/node-config.log)
 until_it_works kubectl wait --for=condition=Ready node/$node --timeout=1s
 [ "$(kubectl auth whoami --kubeconfig kubelet.kubeconfig -o 'jsonpath={.status.userInfo.username}')" = system:node:$node ] ||
   fail "the kubelet uses another identity"
+
+step "simulated pods live and end as real ones do"
+"$lives" "$name" $node node-1
+kubectl cordon node-1 >/dev/null
 
 step "a Deployment"
 cat >web.yaml <<END

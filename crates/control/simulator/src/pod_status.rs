@@ -14,13 +14,16 @@
 //! has one of these annotations.
 //!
 //! Invariants: pure. A finished pod never changes again. Every status contains the pod's generation.
+//! Not here: what follows from the states of the containers (pod_status/report.rs).
+
+mod report;
 
 use std::collections::BTreeSet;
 
 use apimachinery::Value;
 use apimachinery::views::corev1::{
-    Container, ContainerRestartPolicy, ContainerState, ContainerStatus, ContainerStatusMut, Pod,
-    PodConditionMut, PodPhase, PodStatus, PodStatusMut, RestartPolicy,
+    Container, ContainerRestartPolicy, ContainerState, ContainerStatus, ContainerStatusMut, Pod, PodPhase,
+    PodStatus, PodStatusMut, RestartPolicy,
 };
 use reconciler::conditions;
 use reconciler::prelude::*;
@@ -28,6 +31,8 @@ use rehearsal::pods::{EXIT_CODE, READY, RUN_SECONDS, START_SECONDS};
 use serde_json::json;
 
 const RUNTIME: &str = "simulated://";
+const CREATING: &str = "ContainerCreating";
+const INITIALIZING: &str = "PodInitializing";
 const JOB_SECONDS: i64 = 1;
 /// On pods that Helm creates and waits for, such as the tests of a chart.
 const HOOK: &str = "helm.sh/hook";
@@ -36,6 +41,8 @@ const BACKOFF_S: i64 = 10;
 const BACKOFF_S_MAX: i64 = 300;
 /// Exit code of a terminated container.
 const TERMINATED: i64 = 143;
+/// That of a container that never started.
+const KILLED: i64 = 137;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Update {
@@ -96,10 +103,7 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
         if setting(pod, START_SECONDS).is_none_or(|seconds| seconds <= 0) {
             return run(pod, status, pod_ips, now);
         }
-        let state = json!({"waiting": {"reason": "ContainerCreating"}});
-        let waiting =
-            pod.spec().containers().iter().map(|container| container_status(pod, container, &state));
-        PodStatusMut::of(&mut status).container_statuses().set_json(waiting.collect());
+        set_waiting(pod, &mut status);
         return Step {
             update: Update::Status(derive_status(pod, status, now)),
             wake_s: setting(pod, START_SECONDS),
@@ -116,11 +120,25 @@ pub(crate) fn next(pod: Pod<'_>, host_ips: &[String], pod_ips: &[String], now: N
     update_containers(pod, now)
 }
 
+/// No container has started.
+fn set_waiting(pod: Pod<'_>, status: &mut Value) {
+    let init = pod.spec().init_containers();
+    let state = json!({"waiting": {"reason": if init.is_empty() { CREATING } else { INITIALIZING }}});
+    let waiting = |container| container_status(pod, container, &state);
+
+    PodStatusMut::of(status)
+        .container_statuses()
+        .set_json(pod.spec().containers().iter().map(waiting).collect());
+    if !init.is_empty() {
+        PodStatusMut::of(status).init_container_statuses().set_json(init.iter().map(waiting).collect());
+    }
+}
+
 /// Whether a real kubelet has reported the containers, and nobody has said how they go on.
 fn is_inherited(pod: Pod<'_>) -> bool {
     pod.status().container_statuses().first().is_some_and(|container| {
         !container.container_id().starts_with(RUNTIME)
-            && container.state().waiting().reason() != "ContainerCreating"
+            && ![CREATING, INITIALIZING].contains(&container.state().waiting().reason())
             && ![START_SECONDS, RUN_SECONDS, EXIT_CODE, READY]
                 .iter()
                 .any(|key| pod.meta().annotation(key).is_some())
@@ -228,7 +246,7 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
         PodStatusMut::of(&mut status)
             .message()
             .set("Pod was active on the node longer than the specified deadline");
-        end_all(&mut status, 137, now);
+        end_all(&mut status, TERMINATED, now);
         return Update::Status(derive_status(pod, status, now)).into();
     }
     let exit_code = setting(pod, EXIT_CODE).unwrap_or(0);
@@ -249,7 +267,7 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
                 continue;
             }
             let ended = ended(container.view().state(), exit_code, now);
-            container.ready().set(exit_code == 0 && !restarts_pod);
+            container.ready().set(false);
             container.started().set(false);
             if !restarts_pod {
                 container.state().set_json(ended);
@@ -257,9 +275,12 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
             }
             container.last_state().set_json(ended);
             let message = format!(
-                "back-off {}s restarting failed container={}",
-                backoff_s(restarts),
-                container.view().name()
+                "back-off {} restarting failed container={} pod={}_{}({})",
+                go_duration(backoff_s(restarts)),
+                container.view().name(),
+                pod.meta().name(),
+                pod.meta().namespace(),
+                pod.meta().uid(),
             );
             container
                 .state()
@@ -277,6 +298,10 @@ fn update_containers(pod: Pod<'_>, now: Now) -> Step {
     }
     let wake_s = wake_s(pod, PodStatus::of(&status), now);
     Step { update: Update::Status(derive_status(pod, status, now)), wake_s }
+}
+
+fn go_duration(seconds: i64) -> String {
+    if seconds < 60 { format!("{seconds}s") } else { format!("{}m{}s", seconds / 60, seconds % 60) }
 }
 
 /// Seconds until the next change of a container.
@@ -310,237 +335,56 @@ fn end_all(status: &mut Value, exit_code: i64, now: Now) {
 
 fn end<'a>(containers: impl Iterator<Item = ContainerStatusMut<'a>>, exit_code: i64, now: Now) {
     for mut container in containers {
-        if !container.view().state().terminated().is_set() {
-            let ended = ended(container.view().state(), exit_code, now);
-            container.state().set_json(ended);
-            container.ready().set(false);
-            container.started().set(false);
-        }
+        let view = container.view();
+        let (state, last) = (view.state(), view.last_state());
+        let ended = if state.terminated().is_set() {
+            continue;
+        } else if state.running().is_set() {
+            ended(state, exit_code, now)
+        } else if last.terminated().is_set() {
+            last.json().clone()
+        } else {
+            json!({"terminated": {
+                "exitCode": KILLED, "reason": "ContainerStatusUnknown", "startedAt": null, "finishedAt": null,
+                "message": "The container could not be located when the pod was terminated",
+            }})
+        };
+        container.state().set_json(ended);
+        container.ready().set(false);
+        container.started().set(false);
     }
 }
 
-/// A pod with a finalizer gets its final status before it is removed.
+/// A deleted pod gets its final status before it is removed.
 fn stop(pod: Pod<'_>, now: Now) -> Update {
-    let meta = pod.meta();
-    if !pod.is_finished() && meta.finalizers().next().is_some() {
+    if !pod.is_finished() {
         let mut status = pod.status().json().clone();
         if pod.status().container_statuses().is_empty() {
-            PodStatusMut::of(&mut status).phase().set("Failed");
+            set_waiting(pod, &mut status);
         }
-        end_all(&mut status, TERMINATED, now);
+        end_all(&mut status, setting(pod, EXIT_CODE).filter(|code| *code != 0).unwrap_or(TERMINATED), now);
         return Update::Status(derive_status(pod, status, now));
     }
     // Without a grace period only finalizers are left, which the node does not handle.
-    if meta.deletion_grace_period_s() == Some(0) { Update::None } else { Update::Gone }
+    if pod.meta().deletion_grace_period_s() == Some(0) { Update::None } else { Update::Gone }
 }
 
 /// Derives phase and conditions from the containers.
 fn derive_status(pod: Pod<'_>, mut status: Value, now: Now) -> Value {
-    // A resize takes effect at once. The API server refuses one if running containers report no resources.
-    for mut reported in PodStatusMut::of(&mut status).container_statuses().items() {
-        let container = pod.spec().containers().iter().find(|one| one.name() == reported.view().name());
-        let resources = container.and_then(|one| one.resources().option());
-        reported
-            .resources()
-            .set_json(resources.map_or_else(|| json!({}), |resources| resources.json().clone()));
-    }
     let ends =
         PodStatus::of(&status).container_statuses().iter().map(|one| one.state().terminated().option());
     let exit_codes: Option<Vec<i64>> = ends.map(|end| Some(end?.exit_code())).collect();
     if let Some(exit_codes) = exit_codes.filter(|exit_codes| !exit_codes.is_empty()) {
         let failed = exit_codes.iter().any(|exit_code| *exit_code != 0);
         PodStatusMut::of(&mut status).phase().set(if failed { "Failed" } else { "Succeeded" });
+        end(PodStatusMut::of(&mut status).init_container_statuses().items(), TERMINATED, now);
     }
+
     update_ephemeral_containers(pod, &mut status, now);
-    let phase = PodStatus::of(&status).phase();
-    let (finished, runs) = (matches!(phase, "Succeeded" | "Failed"), phase == "Running");
-    let unready = PodStatus::of(&status).container_statuses().iter().filter(|container| !container.ready());
-    let unready: Vec<&str> = unready.map(|container| container.name()).collect();
-    let ready = runs && unready.is_empty();
-    let (reason, message) = match (ready, finished) {
-        (true, _) => ("", String::new()),
-        (false, true) if phase == "Succeeded" => ("PodCompleted", String::new()),
-        (false, true) => ("PodFailed", String::new()),
-        _ => ("ContainersNotReady", format!("containers with unready status: [{}]", unready.join(" "))),
-    };
-    let text_of = |flag: bool| if flag { "True" } else { "False" };
-    let mut known = pod.copy_conditions();
-    for (kind, value, reason, message) in [
-        ("PodReadyToStartContainers", runs, "", ""),
-        ("Initialized", runs || finished, "", ""),
-        ("Ready", ready, reason, message.as_str()),
-        ("ContainersReady", ready, reason, message.as_str()),
-    ] {
-        let mut condition = conditions::condition(kind, text_of(value), reason, message, now);
-        // As kubelets write it.
-        condition["lastProbeTime"] = Value::Null;
-        conditions::set(&mut known, condition);
-    }
-    let generation = pod.meta().generation();
-    if generation > 0 {
-        PodStatusMut::of(&mut status).observed_generation().set(generation);
-        for condition in &mut known {
-            PodConditionMut::of(condition).observed_generation().set(generation);
-        }
-    }
-    PodStatusMut::of(&mut status).conditions().set_json(json!(known));
+    report::describe_containers(pod, &mut status);
+    report::set_conditions(pod, &mut status, now);
     status
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Runs the pod until its status no longer changes, at most ten steps: `0 Running ready; 1 Succeeded`.
-    fn life(mut pod: Value) -> String {
-        let mut now = Now::default();
-        let mut shown = Vec::new();
-        for _ in 0..10 {
-            let step = next(Pod::of(&pod), &["10.0.0.1".to_owned()], &["10.64.1.2".to_owned()], now);
-            match step.update {
-                Update::Status(status) if !Pod::of(&pod).has_status(&status) => {
-                    pod["status"] = status;
-                    let restarts = Pod::of(&pod)
-                        .status()
-                        .container_statuses()
-                        .first()
-                        .map_or(0, |first| first.restart_count());
-                    let ready = if Pod::of(&pod).is_ready() { " ready" } else { "" };
-                    let restarts = if restarts > 0 { format!(" restarts={restarts}") } else { String::new() };
-                    shown.push(format!("{} {}{ready}{restarts}", now.wall_s, Pod::of(&pod).status().phase()));
-                }
-                Update::Gone => {
-                    shown.push(format!("{} gone", now.wall_s));
-                    break;
-                }
-                _ => {}
-            }
-            let Some(wake_s) = step.wake_s else { break };
-            now.wall_s += wake_s;
-        }
-        shown.join("; ")
-    }
-
-    fn pod(policy: &str, annotations: &[(&str, &str)]) -> Value {
-        let annotations: serde_json::Map<String, Value> = annotations
-            .iter()
-            .map(|(key, value)| (format!("simulation.binnacle.dev/{key}"), json!(value)))
-            .collect();
-        json!({"metadata": {"name": "a", "uid": "u", "generation": 1, "annotations": annotations},
-               "spec": {"restartPolicy": policy, "containers": [{"name": "a", "image": "i"}], "initContainers": [{"name": "b"}]},
-               "status": {"phase": "Pending", "qosClass": "BestEffort"}})
-    }
-
-    #[test]
-    fn pods_run_and_end_as_their_annotations_say() {
-        for (policy, annotations, expected) in [
-            ("Always", vec![], "0 Running ready"),
-            ("Always", vec![("start-seconds", "5")], "0 Pending; 5 Running ready"),
-            ("Always", vec![("ready", "false")], "0 Running"),
-            ("Never", vec![("run-seconds", "3")], "0 Running ready; 3 Succeeded"),
-            ("Never", vec![("run-seconds", "3"), ("exit-code", "2")], "0 Running ready; 3 Failed"),
-            ("OnFailure", vec![("run-seconds", "3")], "0 Running ready; 3 Succeeded"),
-            (
-                "OnFailure",
-                vec![("run-seconds", "3"), ("exit-code", "1")],
-                "0 Running ready; 3 Running ready restarts=1; 6 Running restarts=1; 16 Running ready restarts=2; \
-                 19 Running restarts=2; 39 Running ready restarts=3; 42 Running restarts=3; 82 Running ready restarts=4; \
-                 85 Running restarts=4; 165 Running ready restarts=5",
-            ),
-        ] {
-            assert_eq!(life(pod(policy, &annotations)), expected, "{policy} {annotations:?}");
-        }
-    }
-
-    #[test]
-    fn a_jobs_pod_ends_after_a_second_and_a_deadline_ends_any() {
-        let mut of_job = pod("Never", &[]);
-        of_job["metadata"]["ownerReferences"] = json!([{"kind": "Job", "uid": "j", "controller": true}]);
-        assert_eq!(life(of_job), "0 Running ready; 1 Succeeded");
-        let mut hook = pod("Never", &[]);
-        hook["metadata"]["annotations"] = json!({"helm.sh/hook": "test"});
-        assert_eq!(life(hook), "0 Running ready; 1 Succeeded");
-        let mut session = pod("Never", &[]);
-        session["spec"]["containers"][0]["stdinOnce"] = json!(true);
-        assert_eq!(life(session), "0 Running ready; 1 Succeeded");
-        let mut limited = pod("Always", &[]);
-        limited["spec"]["activeDeadlineSeconds"] = json!(7);
-        assert_eq!(life(limited), "0 Running ready; 7 Failed");
-    }
-
-    #[test]
-    fn a_deleted_pod_goes_and_shows_its_end_if_somebody_waits_for_it() {
-        let mut deleted = pod("Always", &[]);
-        deleted["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:30Z");
-        deleted["metadata"]["deletionGracePeriodSeconds"] = json!(30);
-        assert_eq!(life(deleted.clone()), "0 gone");
-        deleted["metadata"]["finalizers"] = json!(["batch.kubernetes.io/job-tracking"]);
-        deleted["status"]["containerStatuses"] =
-            json!([{"name": "a", "state": {"running": {"startedAt": "1970-01-01T00:00:00Z"}}}]);
-        assert_eq!(life(deleted), "0 Failed");
-    }
-
-    #[test]
-    fn a_pod_of_a_real_kubelet_stays_as_it_is_but_can_be_debugged() {
-        let mut copied = pod("Always", &[]);
-        let crashing = json!({"name": "a", "containerID": "containerd://1", "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
-        copied["status"] =
-            json!({"phase": "Running", "startTime": "1970-01-01T00:00:00Z", "containerStatuses": [crashing]});
-        assert_eq!(life(copied.clone()), "");
-        let mut healed = copied.clone();
-        healed["metadata"]["annotations"] = json!({READY: "true"});
-        assert_eq!(life(healed), "0 Running ready restarts=1");
-        for mut pod in [copied, pod("Always", &[])] {
-            pod["spec"]["ephemeralContainers"] = json!([{"name": "debug", "image": "i"}]);
-            let Update::Status(status) = next(Pod::of(&pod), &[], &[], Now::default()).update else {
-                panic!("no status")
-            };
-            assert!(status["ephemeralContainerStatuses"][0]["state"]["running"].is_object(), "{status}");
-        }
-    }
-
-    #[test]
-    fn a_pod_of_a_real_kubelet_gets_ready_again_after_a_setting_and_after_a_failure_of_its_node() {
-        let since = "1970-01-01T00:00:00Z";
-        let container = json!({"name": "a", "containerID": "containerd://1", "ready": true,
-            "state": {"running": {"startedAt": since}}});
-        let conditions =
-            json!([{"type": "ContainersReady", "status": "True"}, {"type": "Ready", "status": "False"}]);
-        let mut copied = pod("Always", &[("ready", "false")]);
-        copied["status"] = json!({"phase": "Running", "startTime": since, "containerStatuses": [container], "conditions": conditions});
-        let Update::Status(unready) = next(Pod::of(&copied), &[], &[], Now::default()).update else {
-            panic!("no status")
-        };
-        copied["metadata"]["annotations"] = json!({});
-        assert_eq!(life(copied.clone()), "0 Running ready");
-        copied["status"] = unready;
-        assert_eq!(life(copied), "0 Running ready");
-    }
-
-    #[test]
-    fn a_running_pod_shows_what_kubelets_show() {
-        let Update::Status(status) = next(
-            Pod::of(&pod("Always", &[])),
-            &["10.0.0.1".to_owned()],
-            &["10.64.1.2".to_owned()],
-            Now::default(),
-        )
-        .update
-        else {
-            panic!("no status")
-        };
-        assert_eq!(
-            (&status["podIP"], &status["hostIP"], &status["qosClass"]),
-            (&json!("10.64.1.2"), &json!("10.0.0.1"), &json!("BestEffort"))
-        );
-        assert_eq!(status["initContainerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
-        assert_eq!(status["observedGeneration"], 1);
-        assert!(
-            status["conditions"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .all(|condition| condition["status"] == "True" && condition["observedGeneration"] == 1)
-        );
-    }
-}
+mod tests;

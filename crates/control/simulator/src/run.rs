@@ -16,6 +16,10 @@ use crate::kubelet::Kubelets;
 use crate::rules;
 use crate::{nodes, storage_class};
 
+/// The part before the slash becomes the field manager.
+#[doc(hidden)]
+pub const USER_AGENT: &str = concat!("kubelet/binnacle-", env!("CARGO_PKG_VERSION"));
+
 /// Simulates the nodes `node-1` .. `node-N` until `shutdown`, on one instance at a time, and if there are any, also
 /// the nodes that ask for it by an annotation. The client needs permission to write all nodes, which a single kubelet
 /// does not have.
