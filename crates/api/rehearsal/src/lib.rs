@@ -3,6 +3,8 @@
 //!
 //! Invariant: pure. Not here: the simulation itself (crates/control/simulator), the calls (crates/apiserver/storage).
 
+#[doc(hidden)]
+pub mod exec;
 pub mod nodes;
 pub mod pods;
 pub mod routes;

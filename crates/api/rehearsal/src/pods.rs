@@ -12,12 +12,18 @@ use apimachinery::views::View;
 use apimachinery::views::corev1::ConfigMap;
 use apimachinery::{Value, meta, yaml};
 
+use crate::exec;
+
 pub const START_SECONDS: &str = "simulation.binnacle.dev/start-seconds";
 pub const RUN_SECONDS: &str = "simulation.binnacle.dev/run-seconds";
 pub const EXIT_CODE: &str = "simulation.binnacle.dev/exit-code";
 pub const READY: &str = "simulation.binnacle.dev/ready";
 pub const CPU: &str = "simulation.binnacle.dev/cpu";
 pub const MEMORY: &str = "simulation.binnacle.dev/memory";
+#[doc(hidden)]
+pub const LOG: &str = "simulation.binnacle.dev/log";
+#[doc(hidden)]
+pub const EXEC: &str = "simulation.binnacle.dev/exec";
 const DOMAIN: &str = "simulation.binnacle.dev/";
 
 /// The name of the ConfigMaps with rules.
@@ -43,7 +49,9 @@ pub enum RuleError {
     NoMap,
     #[error("selector: {0}")]
     Selector(#[from] SelectorError),
-    #[error("{0:?} is none of selector, start-seconds, run-seconds, exit-code, ready, cpu and memory")]
+    #[error(
+        "{0:?} is none of selector, start-seconds, run-seconds, exit-code, ready, cpu, memory, log and exec"
+    )]
     Unknown(String),
     #[error("{name} must be {expected}")]
     Value { name: String, expected: &'static str },
@@ -83,6 +91,8 @@ impl Rule {
                 START_SECONDS | RUN_SECONDS | EXIT_CODE => (text.parse::<u32>().is_ok(), "a whole number"),
                 READY => (text.parse::<bool>().is_ok(), "true or false"),
                 CPU | MEMORY => (amount(&text).is_some(), "a quantity such as 300m or 1Gi"),
+                LOG => (!value.is_array() && !value.is_object(), "a text"),
+                EXEC => (exec::read(&text).is_some(), exec::EXPECTED),
                 _ => return Err(RuleError::Unknown(name)),
             };
             if !is_valid {
@@ -142,6 +152,8 @@ mod tests {
             ("ready", "expected a map"),
             ("redy: false", "\"redy\" is none of"),
             ("run-seconds: 5s", "run-seconds must be a whole number"),
+            ("exec: [{comand: id}]", "exec must be a list"),
+            ("exec: [{exit-code: 256}]", "exec must be a list"),
             ("cpu: -1", "cpu must be a quantity"),
             ("selector: {app: web}", "selector must be a text"),
         ] {

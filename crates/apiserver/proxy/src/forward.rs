@@ -28,6 +28,7 @@ use tracing::debug;
 use crate::kubelet::Kubelets;
 use crate::links::Rewriter;
 use crate::throttle::Throttled;
+use crate::websocket::answer::AnswerSession;
 use crate::websocket::log::LogSession;
 use crate::websocket::watch::WatchSession;
 use crate::websocket::{Session, upgrade_of};
@@ -67,6 +68,11 @@ pub struct Proxies {
     bytes_per_s_max: Option<NonZeroU64>,
 }
 
+fn upgrade_to_come(request: &Authorized) -> Result<OnUpgrade, Status> {
+    let client = request.parts().extensions.get::<OnUpgrade>().cloned();
+    client.ok_or_else(|| Status::internal("this connection cannot be upgraded"))
+}
+
 impl Proxies {
     pub fn new(config: &Config) -> Result<Proxies, outbound::ConfigError> {
         let url = "https://pod".to_owned();
@@ -88,10 +94,19 @@ impl Proxies {
         session: LogSession,
         log: Body,
     ) -> Result<Response<Body>, Status> {
-        let client = request.parts().extensions.get::<OnUpgrade>().cloned();
-        let client = client.ok_or_else(|| Status::internal("this connection cannot be upgraded"))?;
-        let (slot, switched) = (self.slot()?, session.response());
+        let (client, slot, switched) = (upgrade_to_come(request)?, self.slot()?, session.response());
         self.spawn_upgraded(Some(slot), async move { session.run(TokioIo::new(client.await?), log).await });
+        Ok(switched)
+    }
+
+    /// Responds with 101, and sends the answer after the upgrade.
+    pub(crate) fn send_answer(
+        &self,
+        request: &Authorized,
+        session: AnswerSession,
+    ) -> Result<Response<Body>, Status> {
+        let (client, slot, switched) = (upgrade_to_come(request)?, self.slot()?, session.response());
+        self.spawn_upgraded(Some(slot), async move { session.run(TokioIo::new(client.await?)).await });
         Ok(switched)
     }
 

@@ -5,6 +5,7 @@
 //! Not here: forwarding (`forward.rs`), parameters for the kubelet (`pods/parameters.rs`).
 
 mod parameters;
+mod simulated;
 
 use apimachinery::kinds::Resource;
 use apimachinery::status::{Status, quote};
@@ -26,6 +27,7 @@ use crate::forward::redirect_to_root;
 use crate::kubelet::{self, KubeletError};
 use crate::links::Route;
 use crate::location::{self, Target};
+use crate::websocket::answer::AnswerSession;
 use crate::websocket::log::LogSession;
 use crate::websocket::{Session, Streams};
 use crate::{ForwardError, ForwardedRequest, Proxies};
@@ -66,6 +68,15 @@ impl Connect<'_> {
                     stderr: is_on("stderr"),
                     tty: is_on("tty"),
                 };
+                if subresource == "exec"
+                    && services::is_simulated(&node)
+                    && let Some(answer) =
+                        simulated::answer(self.cacher, &self.object(self.name)?, self.query())?
+                {
+                    let session = AnswerSession::new(&self.request.parts().headers, streams, answer)?;
+                    return self.proxies.send_answer(&self.request, session);
+                }
+
                 let streams = (subresource != "portforward").then_some(streams);
                 if let Some(session) = Session::of(&self.request.parts().headers, streams)? {
                     forwarded.translate(session);
@@ -130,11 +141,7 @@ impl Connect<'_> {
             Ok(endpoint) => endpoint,
             Err(KubeletError::Other(status)) => return Err(status),
             Err(KubeletError::Simulated) => {
-                let line = format!(
-                    "pod {} is on node {node_name}, which is simulated: no container was started, so there is no log\n",
-                    self.name
-                );
-                return self.send_log(response::full(line));
+                return self.send_log(response::full(simulated::log(self.cacher, &pod, query)));
             }
         };
         let path = format!("/containerLogs/{}/{}/{container}?{options}", self.namespace, self.name);

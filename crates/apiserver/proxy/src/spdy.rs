@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 const CONTROL: u32 = 0x8003_0000;
 const SYN_STREAM: u32 = 1;
+const SYN_REPLY: u32 = 2;
 const RST_STREAM: u32 = 3;
 const PING: u32 = 6;
 const FLAG_LAST: u8 = 1;
@@ -22,14 +23,27 @@ const FLUSH: [u8; 5] = [0, 0, 0, 0xff, 0xff];
 
 /// Opens the stream `id`; streams of clients have odd numbers. `is_first`: it is the first stream of this connection.
 pub(crate) fn open(id: u32, headers: &[(&str, &str)], is_first: bool) -> Vec<u8> {
+    let mut payload = [id.to_be_bytes(), [0; 4]].concat();
+    payload.extend([0, 0]); // priority and slot
+    push_headers(&mut payload, headers, is_first);
+    frame(CONTROL | SYN_STREAM, 0, &payload)
+}
+
+/// Accepts a stream that the other side has opened. `is_first` as in `open`.
+pub(crate) fn accept(id: u32, is_first: bool) -> Vec<u8> {
+    let mut payload = id.to_be_bytes().to_vec();
+    push_headers(&mut payload, &[], is_first);
+    frame(CONTROL | SYN_REPLY, 0, &payload)
+}
+
+fn push_headers(payload: &mut Vec<u8>, headers: &[(&str, &str)], is_first: bool) {
     let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX).to_be_bytes();
     let mut block = number(headers.len()).to_vec();
     for text in headers.iter().flat_map(|(name, value)| [name, value]) {
         block.extend(number(text.len()));
         block.extend(text.as_bytes());
     }
-    let mut payload = [id.to_be_bytes(), [0; 4]].concat();
-    payload.extend([0, 0]); // priority and slot
+
     if is_first {
         payload.extend([0x78, 0x01]); // zlib with its largest window, no dictionary
     }
@@ -40,7 +54,6 @@ pub(crate) fn open(id: u32, headers: &[(&str, &str)], is_first: bool) -> Vec<u8>
     payload.extend((!length).to_le_bytes());
     payload.extend(block);
     payload.extend(FLUSH);
-    frame(CONTROL | SYN_STREAM, 0, &payload)
 }
 
 /// `is_last` closes our side of the stream.
@@ -65,6 +78,7 @@ fn frame(head: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
 /// A frame from the other side.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
+    Open(u32),
     Data(u32, Bytes),
     /// The stream has no more data for us.
     End(u32),
@@ -110,10 +124,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             }
             let (kind, mut left) = (head & 0xffff, u64::from(length));
             let mut event = None;
-            if matches!(kind, RST_STREAM | PING) && left >= 4 {
+            if matches!(kind, SYN_STREAM | RST_STREAM | PING) && left >= 4 {
                 let id = self.source.read_u32().await?;
                 left -= 4;
-                event = Some(if kind == PING { Event::Ping(id) } else { Event::End(id) });
+                event = Some(match kind {
+                    SYN_STREAM => Event::Open(id),
+                    PING => Event::Ping(id),
+                    _ => Event::End(id),
+                });
             }
             let skipped = tokio::io::copy(&mut (&mut self.source).take(left), &mut tokio::io::sink()).await?;
             if skipped < left {

@@ -5,8 +5,9 @@
 //! messages. Clients with older subprotocols are forwarded unchanged, because kubelets support those.
 //! Invariants: the client is upgraded only after the kubelet was. If the kubelet disconnects, the session ends with a
 //! failure, not as if the command had succeeded. Source: apiserver util/proxy `streamtranslator.go`, `streamtunnel.go`.
-//! Not here: frames (`spdy.rs`), logs and watches (`websocket/`).
+//! Not here: frames (`spdy.rs`), logs, watches and prepared answers (`websocket/`).
 
+pub(crate) mod answer;
 pub(crate) mod log;
 pub(crate) mod watch;
 
@@ -380,6 +381,7 @@ where
                 has_exit_status |= stream.channel == ERROR;
                 send(to_client, stream.channel, &bytes).await?;
             }
+            Event::Open(_) => {}
             Event::End(id) => open.retain(|stream| stream.id != id),
             // If the queue is full, the kubelet is not reading and would not see the response either.
             Event::Ping(id) => drop(pings.try_send(spdy::ping(id))),
