@@ -67,8 +67,8 @@ const OF_CLIENTS: Refused = &[
         "up connects this part to its API server itself",
     ),
     (
-        &["bind-address", "secure-port", "tls-", "client-ca-", "authentication-", "authorization-"],
-        "this part of up has no port",
+        &["authentication-", "authorization-kubeconfig"],
+        "the API server of up reviews the clients of this port",
     ),
     (
         &[
@@ -87,6 +87,9 @@ const OF_CLIENTS: Refused = &[
     (&["write-config-to"], "only `binnacle scheduler` writes that file"),
 ];
 
+/// Beginnings of the flags that only matter to the port of metrics and health.
+const OF_PORT: &[&str] = &["tls-", "client-ca-", "authorization-"];
+
 /// Ends of the names of flags whose values are paths.
 const PATHS: &[&str] = &["-file", "-path", "config", "-authority"];
 
@@ -103,6 +106,8 @@ pub(crate) struct Parts {
     pub(crate) apiserver_flags: Vec<String>,
     pub(crate) store: store::Config,
     pub(crate) scheduler: scheduler::Settings,
+    /// The flags of its port of metrics and health, if they ask for one.
+    pub(crate) scheduler_port: Option<component::Common>,
     pub(crate) controllers: controllers::command::Options,
 }
 
@@ -118,6 +123,7 @@ impl Parts {
             apiserver_flags: Vec::new(),
             store: store::Config::new("", ""),
             scheduler: scheduler::Settings::default(),
+            scheduler_port: None,
             controllers: controllers::command::Options::default(),
         }
     }
@@ -205,14 +211,25 @@ impl Parts {
 
     fn read_scheduler(&mut self, flags: &[Flag]) -> Result<()> {
         let arguments = arguments(&joined(flags), OF_CLIENTS)?;
-        self.scheduler = scheduler::command::parse_settings(arguments).map_err(usage)?;
-        Ok(())
+        (self.scheduler, self.scheduler_port) =
+            scheduler::command::parse_with_port(arguments).map_err(usage)?;
+        check_port(flags, self.scheduler_port.is_some())
     }
 
     fn read_controllers(&mut self, flags: &[Flag]) -> Result<()> {
         let arguments = arguments(&joined(flags), OF_CLIENTS)?;
         self.controllers = controllers::command::parse_options(arguments).map_err(usage)?;
-        Ok(())
+        check_port(flags, self.controllers.port.is_some())
+    }
+}
+
+fn check_port(flags: &[Flag], has_port: bool) -> Result<()> {
+    let is_of_port = |flag: &&Flag| OF_PORT.iter().any(|start| flag.name.starts_with(start));
+    match flags.iter().find(is_of_port) {
+        Some(flag) if !has_port => {
+            bail!("{}: this part has no port without bind-address or secure-port", flag.name)
+        }
+        _ => Ok(()),
     }
 }
 

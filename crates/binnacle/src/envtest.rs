@@ -57,7 +57,7 @@ pub(crate) fn clients() -> Result<apiserver::command::Clients> {
             )
         });
         let config = controllers::Config { identity, controllers, ..Default::default() };
-        let controllers = member::run_controllers(&api, config, nodes, stop);
+        let controllers = member::run_controllers(&api, config, nodes, None, stop);
         Box::pin(async move {
             tokio::join!(OptionFuture::from(scheduler), controllers);
         })

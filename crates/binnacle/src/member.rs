@@ -6,6 +6,7 @@
 //! starting several members (local_cluster.rs).
 
 mod certificates;
+mod clients;
 mod live;
 mod membership;
 pub(crate) mod past;
@@ -18,7 +19,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use kubeclient::{Client, Transport};
 use machines::changes::Changes;
 use machines::roster::Roster;
 use machines::service::{OwnStore, Service, Setup};
@@ -29,6 +29,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 pub(crate) use self::certificates::{issue_admin, issue_store, write_kubeconfig};
+use self::clients::{follow_controllers, follow_scheduler};
+pub(crate) use self::clients::{local_client, run_controllers};
 pub(crate) use self::live::{Live, RELOAD_TIME};
 pub(crate) use self::settings::{Plan, local_store, store_settings, store_tls};
 use self::store_thread::{StoreThread, start_store};
@@ -257,80 +259,4 @@ fn setup(plan: &Plan) -> Setup {
 
 fn own_store(plan: &Plan, certificates: certificates::Certificates) -> OwnStore {
     OwnStore { url: plan.own_store_url(), certificate: certificates.store.map(|(_, files)| files) }
-}
-
-/// An in-process client of the API server that acts as `user`. Warnings are about users' objects, and are for them.
-pub(crate) fn local_client(api: &apiserver::ApiServer, user: &str, groups: &[&str], agent: &str) -> Client {
-    let identity = apiserver::User::new(user, &[groups, &["system:authenticated"]].concat());
-    Client::new(Transport::local(api.local(identity)), agent).without_warnings()
-}
-
-fn follow_scheduler(
-    live: &Live,
-    api: &apiserver::ApiServer,
-    parts: &CancellationToken,
-    ended: &CancellationToken,
-) -> impl Future<Output = Result<()>> + use<> {
-    let client = local_client(api, "system:kube-scheduler", &[], scheduler::USER_AGENT);
-    let scheduler = live::follow(live.plan.subscribe(), parts.clone(), move |plan, stop| {
-        let config = scheduler::Config {
-            identity: plan.name.clone(),
-            alone: plan.is_alone(),
-            settings: plan.parts.scheduler.clone(),
-            ..scheduler::Config::default()
-        };
-        scheduler::run(client.clone(), config, stop)
-    });
-    let ended = ended.clone();
-    async move {
-        let _guard = ended.drop_guard();
-        scheduler.await;
-        Ok(())
-    }
-}
-
-fn follow_controllers(
-    live: &Live,
-    api: &apiserver::ApiServer,
-    parts: &CancellationToken,
-    ended: &CancellationToken,
-) -> impl Future<Output = Result<()>> + use<> {
-    let (api, nodes) = (api.clone(), live.plan().simulated_nodes);
-    let run = move |config, stop| run_controllers(&api, config, Some(nodes), stop);
-    let running = live::follow(live.controllers.subscribe(), parts.clone(), run);
-    let ended = ended.clone();
-    async move {
-        let _guard = ended.drop_guard();
-        running.await;
-        Ok(())
-    }
-}
-
-/// Runs the controllers until `stop`, and with a number of `nodes` the simulated nodes.
-pub(crate) fn run_controllers(
-    api: &apiserver::ApiServer,
-    config: controllers::Config,
-    nodes: Option<u32>,
-    stop: CancellationToken,
-) -> impl Future<Output = ()> + Send + use<> {
-    let client = local_client(api, "system:kube-controller-manager", &[], controllers::USER_AGENT);
-    let server = api.clone();
-    let of_account = move |account: &str| {
-        let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system"];
-        local_client(
-            &server,
-            &format!("system:serviceaccount:kube-system:{account}"),
-            &groups,
-            controllers::USER_AGENT,
-        )
-    };
-    let identities = controllers::Identities::Local(Arc::new(of_account));
-    let config = controllers::Config { identities, ..config };
-    let of_nodes = local_client(api, "binnacle:simulated-nodes", &["system:nodes"], "binnacle-nodes");
-    async move {
-        let identity = config.identity.clone();
-        let nodes =
-            nodes.map(|count| simulator::simulate(of_nodes, &identity, config.alone, count, stop.clone()));
-        tokio::join!(futures_util::future::OptionFuture::from(nodes), controllers::run(client, config, stop));
-    }
 }

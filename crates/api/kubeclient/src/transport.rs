@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
+use monitoring::ClientRequests;
+use tokio::time::Instant;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
@@ -45,6 +47,8 @@ pub struct Transport {
     inner: BoxCloneSyncService<Request<Body>, Response<Body>, TransportError>,
     /// `None` in process.
     remote: Option<Arc<remote::Remote>>,
+    /// With the server's name in the metrics.
+    counter: Option<(ClientRequests, Arc<str>)>,
 }
 
 impl Transport {
@@ -54,14 +58,47 @@ impl Transport {
     }
 
     fn of_remote(remote: remote::Remote) -> Transport {
-        Transport { inner: BoxCloneSyncService::new(remote.clone()), remote: Some(Arc::new(remote)) }
+        Transport {
+            inner: BoxCloneSyncService::new(remote.clone()),
+            remote: Some(Arc::new(remote)),
+            counter: None,
+        }
     }
 
     /// The same servers without token and client certificate. A service in this process has neither.
     pub(crate) fn without_credentials(&self) -> Transport {
-        self.remote
-            .as_ref()
-            .map_or_else(|| self.clone(), |remote| Transport::of_remote(remote.without_credentials()))
+        let Some(remote) = &self.remote else { return self.clone() };
+        let anonymous = Transport::of_remote(remote.without_credentials());
+        match &self.counter {
+            Some((requests, server)) => anonymous.counted(requests, server),
+            None => anonymous,
+        }
+    }
+
+    /// A transport whose requests are counted under the host of `server`.
+    #[doc(hidden)]
+    pub fn counted(&self, requests: &ClientRequests, server: &str) -> Transport {
+        let host: Arc<str> = server.split_once("://").map_or(server, |(_, host)| host).into();
+        let counter = Some((requests.clone(), host.clone()));
+
+        let (transport, requests) = (self.clone(), requests.clone());
+        let counted = self.wrapped(move |request| {
+            let (requests, host, method) = (requests.clone(), host.clone(), request.method().clone());
+            let response = transport.send(request);
+            Box::pin(async move {
+                let sent = Instant::now();
+                let response = response.await;
+                let code = response.as_ref().ok().map(Response::status);
+                requests.observe(
+                    &host,
+                    method.as_str(),
+                    code.as_ref().map(StatusCode::as_str),
+                    sent.elapsed(),
+                );
+                response
+            })
+        });
+        Transport { counter, ..counted }
     }
 
     /// A transport whose requests go to `send`, which passes them on to this one.
@@ -73,13 +110,17 @@ impl Transport {
         + Sync
         + 'static,
     ) -> Transport {
-        Transport { inner: BoxCloneSyncService::new(tower::service_fn(send)), remote: self.remote.clone() }
+        Transport {
+            inner: BoxCloneSyncService::new(tower::service_fn(send)),
+            remote: self.remote.clone(),
+            counter: self.counter.clone(),
+        }
     }
 
     /// Calls the service directly. Requests have a path and query but no authority.
     pub fn local(service: LocalService) -> Transport {
         let service = service.map_err(TransportError::Broken);
-        Transport { inner: BoxCloneSyncService::new(service), remote: None }
+        Transport { inner: BoxCloneSyncService::new(service), remote: None, counter: None }
     }
 
     /// Sends later requests to the next server.

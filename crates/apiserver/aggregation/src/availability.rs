@@ -221,6 +221,9 @@ async fn report_simulated(aggregation: &Aggregation, service: &Object) {
 }
 
 async fn report(aggregation: &Aggregation, service: &Object, status: &str, reason: &str, message: &str) {
+    if status != "True" {
+        aggregation.metrics.found_unavailable(service, reason);
+    }
     if let Err(error) = write_condition(aggregation, service, status, reason, message).await {
         let name = meta::of(service.value()).name();
         tracing::warn!(service = name, %error, "failed to update the APIService status");

@@ -31,6 +31,7 @@ use rehearsal::routes::Route;
 use storage::object::Object;
 use tokio::sync::Notify;
 
+use crate::metrics::AvailabilityMetrics;
 use crate::remote_apis::RemoteApis;
 
 const GROUP: &str = "apiregistration.k8s.io";
@@ -47,6 +48,7 @@ pub struct Aggregation {
     pub(crate) remote_apis: Mutex<Arc<RemoteApis>>,
     /// Notified if a server did not answer, so that its availability is checked at once.
     pub(crate) recheck: Notify,
+    pub(crate) metrics: AvailabilityMetrics,
 }
 
 pub(crate) fn resource() -> Option<&'static Arc<Resource>> {
@@ -72,6 +74,22 @@ impl Aggregation {
             endpoints: Mutex::default(),
             remote_apis: Mutex::default(),
             recheck: Notify::new(),
+            metrics: AvailabilityMetrics::default(),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn metrics(&self) -> AvailabilityMetrics {
+        self.metrics.clone()
+    }
+
+    /// Call it before the metrics are read.
+    #[doc(hidden)]
+    pub fn update_metrics(&self) {
+        let cache = self.registry.cacher().cache();
+        if let Some(kind) = resource().and_then(|resource| cache.kind(resource)) {
+            let (snapshot, _) = cache.snapshot_and_watch(&kind);
+            self.metrics.show(snapshot.scan("", None).map(|(_, service)| service));
         }
     }
 

@@ -4,8 +4,10 @@
 
 pub mod availability;
 mod forward;
+mod metrics;
 pub mod openapi;
 pub mod remote_apis;
 mod simulated_metrics;
 
 pub use forward::Aggregation;
+pub use metrics::AvailabilityMetrics;

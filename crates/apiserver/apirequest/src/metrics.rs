@@ -10,8 +10,10 @@ use std::time::Duration;
 use apimachinery::kinds::{Catalog, Resource};
 use http::StatusCode;
 use http::request::Parts;
+use monitoring::register;
 use prometheus::{
-    Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
+    Encoder as _, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts,
+    Registry, TextEncoder,
 };
 
 use crate::RequestInfo;
@@ -20,6 +22,10 @@ use crate::info::query_value;
 /// Source: apiserver endpoints/metrics `apiserver_request_duration_seconds`, with fewer buckets.
 const DURATION_BUCKETS_S: &[f64] =
     &[0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.5, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0, 60.0];
+
+/// From expired to a year. Source: apiserver authentication/request/x509.
+const LIFETIME_BUCKETS_H: &[f64] =
+    &[0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 4320.0, 8640.0];
 
 const DURATION: &str = "apiserver_request_duration_seconds";
 /// Newer dashboards use this name. Upstream subtracts the time of webhooks; here both metrics are equal.
@@ -31,7 +37,9 @@ pub struct Metrics(Arc<Inner>);
 struct Inner {
     registry: Registry,
     requests: IntCounterVec,
+    terminations: IntCounterVec,
     durations: HistogramVec,
+    certificate_lifetimes: Histogram,
     inflight: IntGaugeVec,
     long_running: IntGaugeVec,
     panics: IntCounter,
@@ -113,21 +121,34 @@ impl Default for Metrics {
     /// # Panics
     /// Only if two metrics below had the same name.
     fn default() -> Metrics {
+        let registry = Registry::new();
         let scope = ["verb", "dry_run", "group", "version", "resource", "subresource", "scope"];
         let with_code: Vec<&str> = scope.iter().copied().chain(["code"]).collect();
         let vector = |name: &str, help: &str, labels: &[&str]| {
-            IntCounterVec::new(Opts::new(name, help), labels).expect("the name and labels are valid")
+            register(&registry, IntCounterVec::new(Opts::new(name, help), labels))
         };
         let gauge = |name: &str, help: &str, labels: &[&str]| {
-            IntGaugeVec::new(Opts::new(name, help), labels).expect("the name and labels are valid")
+            register(&registry, IntGaugeVec::new(Opts::new(name, help), labels))
         };
-        let counter = |name: &str, help: &str| IntCounter::new(name, help).expect("the name is valid");
+        let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help));
+
         let durations =
             HistogramOpts::new(DURATION, "Response latency in seconds.").buckets(DURATION_BUCKETS_S.to_vec());
+        let lifetimes = HistogramOpts::new(
+            "apiserver_client_certificate_expiration_seconds",
+            "Remaining lifetime of the client certificate of each request.",
+        );
+        let lifetimes = lifetimes.buckets(LIFETIME_BUCKETS_H.iter().map(|hours| hours * 3600.0).collect());
+
         let inner = Inner {
-            registry: Registry::new(),
             requests: vector("apiserver_request_total", "Requests by verb, resource and code.", &with_code),
-            durations: HistogramVec::new(durations, &scope).expect("the name and labels are valid"),
+            terminations: vector(
+                "apiserver_request_terminations_total",
+                "Requests that flow control has refused, or that ran into their deadline.",
+                &with_code,
+            ),
+            durations: register(&registry, HistogramVec::new(durations, &scope)),
+            certificate_lifetimes: register(&registry, Histogram::with_opts(lifetimes)),
             inflight: gauge(
                 "apiserver_current_inflight_requests",
                 "Requests being served.",
@@ -151,21 +172,8 @@ impl Default for Metrics {
             ),
             audit_events: counter("apiserver_audit_event_total", "Audit events written."),
             audit_errors: vector("apiserver_audit_error_total", "Audit events lost, by cause.", &["cause"]),
+            registry,
         };
-        let collectors: [Box<dyn prometheus::core::Collector>; 9] = [
-            Box::new(inner.requests.clone()),
-            Box::new(inner.durations.clone()),
-            Box::new(inner.inflight.clone()),
-            Box::new(inner.long_running.clone()),
-            Box::new(inner.panics.clone()),
-            Box::new(inner.authentications.clone()),
-            Box::new(inner.authorizations.clone()),
-            Box::new(inner.audit_events.clone()),
-            Box::new(inner.audit_errors.clone()),
-        ];
-        for collector in collectors {
-            inner.registry.register(collector).expect("every name is used once");
-        }
         Metrics(Arc::new(inner))
     }
 }
@@ -173,8 +181,7 @@ impl Default for Metrics {
 impl Metrics {
     /// Registers metrics of another module.
     pub fn register<C: prometheus::core::Collector + Clone + 'static>(&self, collector: C) -> C {
-        self.0.registry.register(Box::new(collector.clone())).expect("every name is used once");
-        collector
+        register(&self.0.registry, Ok(collector))
     }
 
     pub fn request_started(&self, scope: &Scope, long_running: bool) -> Inflight {
@@ -195,6 +202,17 @@ impl Metrics {
             .with_label_values(&[verb, dry_run, group, version, resource, subresource, kind, code])
             .inc();
         self.0.durations.with_label_values(&scope.labels()).observe(took.as_secs_f64());
+    }
+
+    /// Counts a request that the server has ended to protect itself.
+    #[doc(hidden)]
+    pub fn request_terminated(&self, scope: &Scope, code: StatusCode) {
+        self.0.terminations.with_label_values(&[&scope.labels()[..], &[code.as_str()]].concat()).inc();
+    }
+
+    #[doc(hidden)]
+    pub fn certificate_shown(&self, remaining_s: i64) {
+        self.0.certificate_lifetimes.observe(remaining_s as f64);
     }
 
     pub fn panicked(&self) {
@@ -225,19 +243,15 @@ impl Metrics {
 
     /// All series in the text format, and the format's media type.
     pub fn render(&self) -> (Vec<u8>, String) {
-        let encoder = TextEncoder::new();
-        let mut text = Vec::new();
         let mut families = self.0.registry.gather();
         if let Some(mut same) = families.iter().find(|family| family.name() == DURATION).cloned() {
             same.set_name(DURATION_SLI.to_owned());
             families.push(same);
         }
-        // Writing to memory fails only for a metric without series, which the encoder then omits.
-        if let Err(error) = encoder.encode(&families, &mut text) {
-            tracing::warn!(%error, "failed to encode metrics");
-        }
+
+        let mut text = monitoring::encode(&families);
         text.extend(platform::metrics_text().bytes());
-        (text, encoder.format_type().to_string())
+        (text, TextEncoder::new().format_type().to_string())
     }
 }
 

@@ -34,6 +34,15 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
+/// Marks a response with which the server protects itself.
+#[derive(Clone)]
+struct Terminated;
+
+fn terminated(mut response: Response<Body>) -> Response<Body> {
+    response.extensions_mut().insert(Terminated);
+    response
+}
+
 /// Answers one request, also if a handler panics.
 pub(crate) async fn handle(server: &ApiServer, origin: &Origin, request: Request<Body>) -> Response<Body> {
     let started = Instant::now();
@@ -62,6 +71,9 @@ pub(crate) async fn handle(server: &ApiServer, origin: &Origin, request: Request
     drop(inflight);
     span::set_code(&span, response.status());
     server.metrics().request_finished(&scope, response.status(), started.elapsed());
+    if response.extensions().get::<Terminated>().is_some() {
+        server.metrics().request_terminated(&scope, response.status());
+    }
     if let Some(origin) = cors {
         cors::set_headers(&mut response, &origin);
     }
@@ -98,7 +110,9 @@ async fn with_recovery_and_deadline(
         match deadline {
             None => filtered.await,
             Some(deadline) => tokio::time::timeout_at(deadline, filtered).await.unwrap_or_else(|_| {
-                Err(Status::timeout("request did not complete within the allotted timeout", 0))
+                let status = Status::timeout("request did not complete within the allotted timeout", 0);
+                audit.set_failure(&status);
+                Ok(terminated(negotiate::error(errors_in, &status)))
             }),
         }
     };
@@ -144,7 +158,7 @@ async fn run_filters(
     let seat =
         match server.flow_control().admit(server.cacher(), &caller, &info, &parts, audit, deadline).await {
             Ok(seat) => seat,
-            Err(refusal) => return Ok(refusal),
+            Err(refusal) => return Ok(terminated(refusal)),
         };
     let response = authorize_and_dispatch(server, caller, info.clone(), parts, body, audit, deadline).await;
     drop(seat);
@@ -184,6 +198,12 @@ async fn authorize_and_dispatch(
 
 /// If another member has created the service account a moment ago, waits until this server has seen it.
 async fn authenticate(server: &ApiServer, origin: &Origin, parts: &Parts) -> Result<Arc<User>, Refusal> {
+    if let Origin::Network { certificates, .. } = origin
+        && let Some(expires_s) = certificates.expires_s()
+    {
+        server.metrics().certificate_shown(expires_s - apirequest::now_s());
+    }
+
     let lookup = |plural: &str, item: &str| server.cacher().core_object(plural, item);
     match server.authenticator().authenticate(origin, parts, &lookup).await {
         Err(refusal) if refusal.may_be_early && server.cacher().settle().await => {

@@ -20,7 +20,6 @@ pub(crate) mod render;
 mod reviews;
 mod subresource;
 mod token;
-mod version;
 mod watch;
 mod write;
 

@@ -24,6 +24,7 @@ mod cors;
 mod endpoints;
 mod server;
 mod tls;
+mod version;
 
 pub use apiconfig::config::{
     AuditConfig, AuditRotation, AuditWebhookConfig, AuthorizationConfig, AuthorizationMode, Config,

@@ -22,6 +22,7 @@ use crate::cors::Cors;
 use crate::documents::Documents;
 use crate::lifecycle::Health;
 use crate::state::Layers;
+use crate::version;
 use crate::{ApiServer, StartError, default_objects};
 
 // The tasks that have health checks of their own.
@@ -72,15 +73,23 @@ async fn start_unboxed(
     let proxies = Arc::new(Proxies::new(&config)?);
     let registry = Registry::open(stores, config.clone(), authorizer, readers, &tasks, shutdown.clone());
     let registry = Arc::new(registry.await?);
+    let aggregation = Arc::new(Aggregation::new(registry.clone(), proxies.clone()));
+
+    metrics.register(aggregation.metrics());
+    metrics.register(registry.cacher().webhooks().requests().clone());
+    let version = version::git_version(config.feature_gates.releases());
+    metrics.register(monitoring::build_info(&version).expect("the names are valid"));
+
     let server = ApiServer(Arc::new(Layers {
         flow_control,
         cors: Cors::new(&config)?,
         health: Health::default(),
+        health_indicators: monitoring::HealthIndicators::default(),
         documents: Documents::default(),
         authenticator,
         audit,
         metrics,
-        aggregation: Arc::new(Aggregation::new(registry.clone(), proxies.clone())),
+        aggregation,
         registry,
         proxies,
         tasks,

@@ -37,6 +37,7 @@ pub(crate) struct Layers {
     pub(crate) cors: Cors,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
+    pub(crate) health_indicators: monitoring::HealthIndicators,
     pub(crate) documents: Documents,
     pub(crate) registry: Arc<Registry>,
     pub(crate) aggregation: Arc<Aggregation>,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use apiconfig::Egress;
 use apimachinery::{Value, meta};
+use monitoring::ClientRequests;
 use outbound::{ConfigError, Endpoint, Proxy, Resolver, Service};
 use rehearsal::routes::{self, Route};
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ use crate::watch_cache::WatchCache;
 
 pub struct Webhooks {
     endpoints: outbound::Webhooks,
+    requests: ClientRequests,
     cache: Arc<WatchCache>,
     simulated_nodes: Arc<SimulatedNodes>,
     is_copy: bool,
@@ -77,6 +79,7 @@ impl Webhooks {
             .through(egress.cluster.clone(), egress.control_plane.clone());
         Webhooks {
             endpoints,
+            requests: ClientRequests::default(),
             cache,
             simulated_nodes,
             is_copy: egress.cluster.as_ref().is_some_and(Proxy::is_closed),
@@ -124,11 +127,19 @@ impl Webhooks {
 
     /// The server of a `clientConfig`.
     pub fn endpoint(&self, client_config: &Value) -> Result<Endpoint, ConfigError> {
-        match Service::of_client_config(client_config).and_then(|service| self.route(&service)) {
+        let endpoint = match Service::of_client_config(client_config).and_then(|service| self.route(&service))
+        {
             Some(Route::To { address, verifies }) => {
                 self.endpoints.endpoint_at(client_config, address, verifies)
             }
             _ => self.endpoints.endpoint(client_config),
-        }
+        };
+        Ok(endpoint?.counted(&self.requests))
+    }
+
+    /// The calls of all endpoints.
+    #[doc(hidden)]
+    pub fn requests(&self) -> &ClientRequests {
+        &self.requests
     }
 }

@@ -1,6 +1,6 @@
 //! Sends requests: JSON with a deadline and a limit, or streams.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, LOCATION};
@@ -32,15 +32,21 @@ impl Endpoint {
         let json = HeaderValue::from_static("application/json");
         request.headers_mut().insert(CONTENT_TYPE, json.clone());
         request.headers_mut().insert(ACCEPT, json);
-        // Boxed, because callers that rarely call would reserve its memory each time.
+
+        let (sent, mut code) = (Instant::now(), None);
         let answered = async {
             let answer = self.send_to(request).await?;
+            code = Some(answer.status());
             read_json(answer, &call).await
         };
-        match tokio::time::timeout(timeout, Box::pin(answered)).await {
-            Ok(result) => result,
-            Err(_) => Err(Error::Timeout { call }),
+        // Boxed, because callers that rarely call would reserve its memory each time.
+        let result = tokio::time::timeout(timeout, Box::pin(answered)).await;
+
+        if let Some(requests) = &self.requests {
+            let host = self.url.authority().map_or("", |authority| authority.as_str());
+            requests.observe(host, "POST", code.as_ref().map(StatusCode::as_str), sent.elapsed());
         }
+        result.unwrap_or(Err(Error::Timeout { call }))
     }
 
     /// Sends a request and returns the response as soon as its headers have arrived; both bodies are streamed. The

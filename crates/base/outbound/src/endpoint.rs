@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
 use http::header::HeaderValue;
+use monitoring::ClientRequests;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
@@ -28,6 +29,8 @@ pub struct Endpoint {
     pub(crate) pool: Pool,
     pub(crate) connector: Connector,
     authorization: Arc<Sent>,
+    /// Counts the requests of `call_json`.
+    pub(crate) requests: Option<ClientRequests>,
 }
 
 /// Credentials in the form in which they are sent.
@@ -54,7 +57,7 @@ impl Endpoint {
             tunnel: None,
         };
         let authorization = Arc::new(Sent::new(options.authorization)?);
-        Ok(Endpoint { url, pool: pool(connector.clone()), connector, authorization })
+        Ok(Endpoint { url, pool: pool(connector.clone()), connector, authorization, requests: None })
     }
 
     /// The server of a webhook's `clientConfig`: `service` or `url`, and `caBundle`. Without a bundle the system's
@@ -103,6 +106,11 @@ impl Endpoint {
     /// Another server with the same trust and credentials, which shares the pool of connections. `url` as in `Options`.
     pub fn at(&self, url: &str) -> Result<Endpoint, ConfigError> {
         Ok(Endpoint { url: parse_url(url)?, ..self.clone() })
+    }
+
+    #[doc(hidden)]
+    pub fn counted(self, requests: &ClientRequests) -> Endpoint {
+        Endpoint { requests: Some(requests.clone()), ..self }
     }
 
     pub(crate) fn with_tunnel(self, tunnel: Tunnel) -> Endpoint {

@@ -73,7 +73,7 @@ const INERT: &[Row] = &[
 ];
 
 /// How a component reaches the API server, and is reached.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
 pub struct Common {
     /// Kubeconfig file [default: those in KUBECONFIG, else ~/.kube/config]
@@ -148,6 +148,12 @@ impl Common {
 
     pub fn has_bind_address(&self) -> bool {
         self.bind_address.is_some()
+    }
+
+    /// Whether a flag asks for the port of metrics and health.
+    #[doc(hidden)]
+    pub fn names_port(&self) -> bool {
+        self.has_bind_address() || self.secure_port.is_some()
     }
 
     /// The server of metrics and health, unless it is switched off. A default port that is taken is no reason to fail:

@@ -1,4 +1,4 @@
-//! The HTTPS server of a component: `/healthz`, `/livez`, `/readyz`, `/metrics` and `/configz`.
+//! The HTTPS server of a component: `/healthz`, `/livez`, `/readyz`, `/metrics`, `/metrics/slis` and `/configz`.
 //!
 //! Invariants: at most `CONNECTIONS_MAX` connections, each with a deadline for its handshake and every request; only
 //! GET and HEAD. Not here: authorization (access.rs), the content of the pages.
@@ -19,6 +19,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use monitoring::HealthIndicators;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -29,6 +30,7 @@ use tracing::{debug, info, warn};
 pub(crate) use access::Authorizer;
 use access::Refusal;
 
+const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const CONNECTIONS_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
@@ -76,6 +78,7 @@ pub struct Server {
 struct Pages {
     content: Box<dyn Content>,
     access: Authorizer,
+    indicators: HealthIndicators,
 }
 
 impl Server {
@@ -88,8 +91,20 @@ impl Server {
         let address = SocketAddr::new(options.address, options.port);
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|source| BindError::Listen { address, source })?;
-        let pages = Arc::new(Pages { content, access });
+        let pages = Arc::new(Pages { content, access, indicators: HealthIndicators::default() });
         Ok(Server { listener, acceptor: TlsAcceptor::from(tls), pages })
+    }
+
+    /// Runs `work`, and serves meanwhile.
+    #[doc(hidden)]
+    pub async fn beside(server: Option<Server>, work: impl Future<Output = ()>) {
+        let Some(server) = server else { return work.await };
+        let ended = CancellationToken::new();
+        let working = async {
+            work.await;
+            ended.cancel();
+        };
+        tokio::join!(working, server.serve(ended.clone()));
     }
 
     /// Serves until `shutdown`.
@@ -176,8 +191,9 @@ impl Pages {
         match path {
             "/metrics" => {
                 let page = [self.content.metrics(), platform::metrics_text().into_bytes()].concat();
-                answer(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
+                answer(StatusCode::OK, METRICS, page)
             }
+            "/metrics/slis" => answer(StatusCode::OK, METRICS, self.indicators()),
             "/configz" => match self.content.configuration() {
                 Some(configuration) => answer(StatusCode::OK, "application/json", configuration.to_string()),
                 None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
@@ -185,16 +201,32 @@ impl Pages {
             _ => health(&self.content.checks(), path, is_verbose),
         }
     }
+
+    fn indicators(&self) -> Vec<u8> {
+        let checks = self.content.checks();
+        for endpoint in HealthIndicators::ENDPOINTS {
+            for (name, passes) in checks_of(&checks, endpoint).unwrap_or_default() {
+                self.indicators.observe(endpoint, name, *passes);
+            }
+        }
+        self.indicators.page()
+    }
+}
+
+fn checks_of<'a>(checks: &'a [Check], endpoint: &str) -> Option<&'a [Check]> {
+    match endpoint {
+        "readyz" => Some(checks),
+        "healthz" | "livez" => Some(&checks[..1]),
+        _ => None,
+    }
 }
 
 /// `/healthz`, `/livez`, `/readyz` and one check of these, such as `/readyz/shutdown`.
 fn health(checks: &[Check], path: &str, is_verbose: bool) -> Answer {
     let mut parts = path.trim_matches('/').splitn(2, '/');
     let (page, wanted) = (parts.next().unwrap_or_default(), parts.next());
-    let checks = match page {
-        "readyz" => checks,
-        "healthz" | "livez" => &checks[..1],
-        _ => return text(StatusCode::NOT_FOUND, "404 page not found\n"),
+    let Some(checks) = checks_of(checks, page) else {
+        return text(StatusCode::NOT_FOUND, "404 page not found\n");
     };
     if let Some(wanted) = wanted {
         return match checks.iter().find(|(name, _)| *name == wanted) {

@@ -10,10 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use apimachinery::Value;
 use clap::Parser;
 use clap::error::ErrorKind;
-use component::{Check, Common, Content};
+use component::{Common, PortError, Server};
 use futures_util::future::OptionFuture;
 use goflags::GoBool;
 use kubeclient::{Client, Transport};
@@ -21,9 +20,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::signing::Signing;
 use crate::identities::Identities;
+use crate::monitor::Monitor;
 use crate::nodes::node_ipam::{ClusterRanges, MaskSizes, PodRanges};
 use crate::registry::Selection;
-use crate::run::{Config, run};
+use crate::run::{Config, run_monitored};
 use crate::tuning::Tuning;
 
 /// Source: kube-controller-manager's default.
@@ -84,23 +84,6 @@ fn read(path: &Path) -> Result<String, ReadError> {
     std::fs::read_to_string(path).map_err(|source| ReadError { path: path.to_owned(), source })
 }
 
-/// The process is healthy while it answers: a task that fails ends it.
-struct Pages;
-
-impl Content for Pages {
-    fn checks(&self) -> Vec<Check> {
-        vec![("ping", true)]
-    }
-
-    fn metrics(&self) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn configuration(&self) -> Option<Value> {
-        None
-    }
-}
-
 /// Runs until SIGTERM or SIGINT.
 #[expect(clippy::print_stderr, reason = "the command's answer")]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
@@ -126,6 +109,15 @@ pub struct Options {
     /// For [`crate::Signer::with_validity_max`].
     pub signing_duration: Option<Duration>,
     pub tuning: Tuning,
+    /// The flags for [`bind`], if they ask for a port.
+    #[doc(hidden)]
+    pub port: Option<Common>,
+}
+
+/// Opens the port of metrics and health.
+#[doc(hidden)]
+pub async fn bind(flags: &Common, client: &Client, monitor: &Monitor) -> Result<Option<Server>, PortError> {
+    flags.server(SECURE_PORT, client, monitor.clone()).await
 }
 
 /// The other flags are only checked.
@@ -141,7 +133,10 @@ fn parse(arguments: Vec<OsString>) -> Result<(Flags, Options), clap::Error> {
             .without(&flags.service_cluster_ip_range.0),
         GoBool(false) => PodRanges::default(),
     };
-    let options = Options { pod_ranges, signing_duration: flags.signing.duration, tuning: flags.tuning };
+    // Only on request: the simulated nodes may run beside a kube-controller-manager, which needs the port.
+    let port = Some(flags.common.clone()).filter(Common::names_port);
+    let options =
+        Options { pod_ranges, signing_duration: flags.signing.duration, tuning: flags.tuning, port };
     Ok((flags, options))
 }
 
@@ -169,7 +164,8 @@ fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let transport = Transport::connect(endpoint)?;
+        let (monitor, host) = (Monitor::default(), endpoint.servers.first().cloned().unwrap_or_default());
+        let transport = Transport::connect(endpoint)?.counted(&monitor.requests, &host);
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, crate::agent::USER_AGENT);
@@ -177,11 +173,13 @@ fn start(flags: Flags, options: Options) -> Result<(), Box<dyn std::error::Error
             OptionFuture::from((flags.nodes > 0).then(|| {
                 simulator::simulate(client.clone(), &identity, false, flags.nodes, shutdown.clone())
             }));
-        // Only on request: the simulated nodes may run beside a kube-controller-manager, which needs the port.
-        let default_port = if flags.common.has_bind_address() { SECURE_PORT } else { 0 };
-        let server = flags.common.server(default_port, &client, Pages).await?;
-        let served = OptionFuture::from(server.map(|server| server.serve(shutdown.clone())));
-        tokio::join!(nodes, served, run(client.clone(), config, shutdown));
+        let server = match &options.port {
+            Some(port) => bind(port, &client, &monitor).await?,
+            None => None,
+        };
+
+        let controllers = run_monitored(client.clone(), config, Some(monitor), shutdown);
+        tokio::join!(nodes, Server::beside(server, controllers));
         Ok(())
     })
 }

@@ -12,6 +12,7 @@
 mod agent;
 pub mod command;
 mod identities;
+mod monitor;
 mod registry;
 mod run;
 mod takeover;
@@ -35,8 +36,9 @@ mod test_cluster;
 pub use agent::USER_AGENT;
 pub use auth::signer::Signer;
 pub use identities::{ClientOfAccount, Identities};
+pub use monitor::Monitor;
 pub use nodes::node_ipam::PodRanges;
 pub use registry::Selection;
-pub use run::{Config, run};
+pub use run::{Config, run, run_monitored};
 pub use simulator::run as simulate_nodes;
 pub use tuning::Tuning;

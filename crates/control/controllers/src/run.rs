@@ -12,6 +12,7 @@ use tracing::info;
 
 use crate::auth::signer::Signer;
 use crate::identities::Identities;
+use crate::monitor::Monitor;
 use crate::nodes::node_ipam::PodRanges;
 use crate::registry::{self, Selection, Settings};
 use crate::takeover;
@@ -39,19 +40,36 @@ pub struct Config {
 
 /// Runs until `shutdown`.
 pub fn run(client: Client, config: Config, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
-    // Boxed, so that it is compiled once, with this crate.
-    Box::pin(run_unboxed(client, config, shutdown))
+    run_monitored(client, config, None, shutdown)
 }
 
-async fn run_unboxed(client: Client, config: Config, shutdown: CancellationToken) {
+#[doc(hidden)]
+pub fn run_monitored(
+    client: Client,
+    config: Config,
+    monitor: Option<Monitor>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    // Boxed, so that it is compiled once, with this crate.
+    Box::pin(run_unboxed(client, config, monitor, shutdown))
+}
+
+async fn run_unboxed(client: Client, config: Config, monitor: Option<Monitor>, shutdown: CancellationToken) {
     let client = client.without_warnings(); // Endpoints are deprecated, but still written
     let lease = LeaderConfig::new("kube-system", "binnacle-controllers", &config.identity);
     let elector = LeaderElector::new(&client, if config.alone { lease.alone() } else { lease });
-    elector.run(shutdown, |term| lead(client.clone(), config.clone(), term)).await;
+    let monitored = |term| async {
+        let monitor = monitor.as_ref();
+        monitor.inspect(|monitor| monitor.is_leading.set(1));
+        let handover = lead(client.clone(), config.clone(), monitor, term).await;
+        monitor.inspect(|monitor| monitor.is_leading.set(0));
+        handover
+    };
+    elector.run(shutdown, monitored).await;
 }
 
 /// One term of leadership.
-async fn lead(client: Client, config: Config, term: Term) -> Handover {
+async fn lead(client: Client, config: Config, monitor: Option<&Monitor>, term: Term) -> Handover {
     let ended = term.ended().clone();
     let recorder = EventRecorder::start(&client, "binnacle-controllers", &config.identity, ended.clone());
     let recorder = recorder.for_controllers();
@@ -81,7 +99,9 @@ async fn lead(client: Client, config: Config, term: Term) -> Handover {
             (controller, Access { client, shared: clients.shared.clone(), recorder })
         };
         let controllers = config.controllers.controllers(&settings).into_iter().map(with_access).collect();
-        let mut engine = reconciler::run(client.clone(), controllers, term.until(turn.clone()));
+        let queues = monitor.map(|monitor| monitor.queues.clone());
+        let mut engine =
+            reconciler::run_monitored(client.clone(), controllers, term.until(turn.clone()), queues);
         tokio::select! {
             handover = &mut engine => return handover,
             taken = held.wait_for(|held| *held == Some(true)) => {

@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use kubeclient::{Client, Handover, InformerEvent, Term};
+use monitoring::WorkQueues;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -55,13 +56,24 @@ pub fn run(
     controllers: Vec<(Box<dyn Controller>, Access)>,
     term: Term,
 ) -> BoxFuture<'static, Handover> {
-    Box::pin(run_unboxed(client, controllers, term))
+    run_monitored(client, controllers, term, None)
+}
+
+#[doc(hidden)]
+pub fn run_monitored(
+    client: Client,
+    controllers: Vec<(Box<dyn Controller>, Access)>,
+    term: Term,
+    queues: Option<WorkQueues>,
+) -> BoxFuture<'static, Handover> {
+    Box::pin(run_unboxed(client, controllers, term, queues))
 }
 
 async fn run_unboxed(
     client: Client,
     controllers: Vec<(Box<dyn Controller>, Access)>,
     term: Term,
+    queues: Option<WorkQueues>,
 ) -> Handover {
     let Some(release) = term.ended().run_until_cancelled(client.wait_for_release()).await else {
         return Handover::ReleaseLease;
@@ -77,8 +89,9 @@ async fn run_unboxed(
     let informers = Informers::new(client, &kinds, all_resources, term.ended().clone());
     let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
     let executor = |access| Executor { access, term: term.clone(), permits: permits.clone() };
+    let metrics = controllers.iter().filter_map(|controller| Some(queues.as_ref()?.named(controller.name())));
     let engine = Engine {
-        queue: Queue::new(controllers.len()),
+        queue: Queue::new(controllers.len()).with_metrics(metrics.collect()),
         executors: accesses.into_iter().map(executor).collect(),
         controllers,
         cache,
@@ -176,6 +189,8 @@ impl Engine {
     }
 
     fn apply_ready_events(&mut self, informers: &mut Informers, first: Option<Event>) {
+        // The engine may have slept since the queue last saw the clock.
+        self.queue.set_time(self.now().ms);
         let mut next = first;
         for _ in 0..EVENTS_AT_ONCE {
             match next.take().or_else(|| informers.ready()) {
@@ -309,6 +324,7 @@ impl Engine {
 
     fn finish(&mut self, task: Task, outcome: Outcome) {
         let now_ms = self.now().ms;
+        self.queue.set_time(now_ms);
         if let Some(pause) = outcome.again {
             let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
             self.queue.add_at(task.clone(), now_ms.saturating_add(pause_ms));

@@ -17,7 +17,7 @@ mod pods;
 
 pub use cache::{Cache, PendingWrite, PodSummary, SERVICE_NAME};
 pub use controller::{Change, Context, Controller, Stateless, Versions};
-pub use engine::run;
+pub use engine::{run, run_monitored};
 pub use kinds::Kind;
 pub use now::Now;
 pub use plan::{Access, Action, After, Event, Failure, Live, Part, Plan, Precondition, Report, Verb};

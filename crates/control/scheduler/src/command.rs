@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use apimachinery::Value;
 use clap::Parser;
-use component::{Check, Common, Content};
-use futures_util::future::OptionFuture;
+use component::{Check, Common, Content, PortError, Server};
 use goflags::GoBool;
 use goflags::inert::{Row, Same};
 use kubeclient::{Client, Transport};
@@ -19,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::configuration::RequestRate;
 use crate::monitor::Monitor;
-use crate::throttle::{counted, throttled};
+use crate::throttle::throttled;
 use crate::{Config, Settings};
 
 /// Source: kube-scheduler's default.
@@ -95,7 +94,28 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 
 /// The settings that a command line gives, for a scheduler in another program. Flags about the process are ignored.
 pub fn parse_settings(arguments: Vec<OsString>) -> Result<Settings, Box<dyn std::error::Error>> {
-    settings(&component::parse::<Flags>(arguments, INERT)?)
+    parse_with_port(arguments).map(|(settings, _)| settings)
+}
+
+/// Like `parse_settings`, with the flags for [`bind`] if they ask for a port.
+#[doc(hidden)]
+pub fn parse_with_port(
+    arguments: Vec<OsString>,
+) -> Result<(Settings, Option<Common>), Box<dyn std::error::Error>> {
+    let flags: Flags = component::parse(arguments, INERT)?;
+    Ok((settings(&flags)?, Some(flags.common).filter(Common::names_port)))
+}
+
+/// Opens the port of metrics and health.
+#[doc(hidden)]
+pub async fn bind(
+    flags: &Common,
+    client: &Client,
+    monitor: &Monitor,
+    settings: &Settings,
+) -> Result<Option<Server>, PortError> {
+    let pages = Pages { monitor: monitor.clone(), configuration: settings.to_value() };
+    flags.server(SECURE_PORT, client, pages).await
 }
 
 fn settings(flags: &Flags) -> Result<Settings, Box<dyn std::error::Error>> {
@@ -162,28 +182,25 @@ fn start(flags: Flags) -> Result<(), Box<dyn std::error::Error>> {
     runtime.block_on(async {
         let host = endpoint.servers.first().cloned().unwrap_or_default();
         let monitor = Monitor::default();
-        let mut transport = counted(Transport::connect(endpoint)?, monitor.clone(), &host);
+        let mut transport = Transport::connect(endpoint)?.counted(monitor.requests(), &host);
         if let Some(rate) = settings.request_rate {
             transport = throttled(transport, rate);
         }
         let shutdown = CancellationToken::new();
         let _signals = supervise::cancel_on_signal(shutdown.clone())?;
         let client = Client::new(transport, crate::agent::USER_AGENT);
-        let pages = Pages { monitor: monitor.clone(), configuration: settings.to_value() };
-        let server = flags.common.server(SECURE_PORT, &client, pages).await?;
-        let serving = CancellationToken::new();
-        let stopping = monitor.clone();
-        let config = Config { identity, settings, monitor, ..Config::default() };
-        let scheduling = async {
-            crate::run(client, config, shutdown.clone()).await;
-            serving.cancel();
-        };
+        let server = bind(&flags.common, &client, &monitor, &settings).await?;
+
+        let config = Config { identity, settings, monitor: monitor.clone(), ..Config::default() };
         let reporting = async {
             shutdown.cancelled().await;
-            stopping.set_stopping();
+            monitor.set_stopping();
+            std::future::pending().await
         };
-        let served = OptionFuture::from(server.map(|server| server.serve(serving.clone())));
-        tokio::join!(scheduling, serving.run_until_cancelled(reporting), served);
+        tokio::select! {
+            () = Server::beside(server, crate::run(client, config, shutdown.clone())) => {}
+            () = reporting => {}
+        }
         Ok(())
     })
 }

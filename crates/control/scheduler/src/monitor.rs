@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use prometheus::core::Collector;
+use monitoring::{ClientRequests, register};
 use prometheus::{
-    Encoder as _, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts,
-    Registry, TextEncoder, exponential_buckets,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
+    exponential_buckets,
 };
 
 use crate::queue::Counts;
@@ -42,8 +42,7 @@ struct Inner {
     pending: IntGaugeVec,
     rejected: IntGaugeVec,
     cache: IntGaugeVec,
-    requests: IntCounterVec,
-    request_s: HistogramVec,
+    requests: ClientRequests,
     is_leading: AtomicBool,
     is_synced: AtomicBool,
     is_stopping: AtomicBool,
@@ -85,9 +84,7 @@ impl Default for Monitor {
         let histograms =
             |options: HistogramOpts, labels: &[&str]| register(&registry, HistogramVec::new(options, labels));
         let histogram = |options: HistogramOpts| register(&registry, Histogram::with_opts(options));
-        let build =
-            gauges("kubernetes_build_info", "The version, with the constant value 1.", &["git_version"]);
-        build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
+        register(&registry, monitoring::build_info(&apimachinery::version::git_version()));
         let preemptions =
             options("scheduler_preemption_attempts_total", "Pods for which others had to leave.");
         let inner = Inner {
@@ -148,20 +145,7 @@ impl Default for Monitor {
                 "Nodes, pods on nodes, and pods whose binding is not confirmed yet.",
                 &["type"],
             ),
-            requests: counters(
-                "rest_client_requests_total",
-                "Requests to the API server by status code and method.",
-                &["code", "host", "method"],
-            ),
-            request_s: histograms(
-                doubling(
-                    "rest_client_request_duration_seconds",
-                    "Time until the API server begins its answer.",
-                    0.005,
-                    14,
-                ),
-                &["host", "verb"],
-            ),
+            requests: register(&registry, Ok(ClientRequests::default())),
             durations: Durations::new(&registry),
             is_leading: AtomicBool::new(false),
             is_synced: AtomicBool::new(false),
@@ -170,12 +154,6 @@ impl Default for Monitor {
         };
         Monitor(Arc::new(inner))
     }
-}
-
-fn register<C: Collector + Clone + 'static>(registry: &Registry, made: prometheus::Result<C>) -> C {
-    let collector = made.expect("the name and labels are valid");
-    registry.register(Box::new(collector.clone())).expect("names differ");
-    collector
 }
 
 fn gauge(count: usize) -> i64 {
@@ -233,9 +211,9 @@ impl Monitor {
         self.0.victims.observe(f64::from(u32::try_from(victims).unwrap_or(u32::MAX)));
     }
 
-    pub(crate) fn requested(&self, host: &str, method: &str, code: &str, took: Duration) {
-        self.0.requests.with_label_values(&[code, host, method]).inc();
-        self.0.request_s.with_label_values(&[host, method]).observe(took.as_secs_f64());
+    #[doc(hidden)]
+    pub fn requests(&self) -> &ClientRequests {
+        &self.0.requests
     }
 
     /// Returns `true` if something has changed.
@@ -269,10 +247,7 @@ impl Monitor {
 
     /// The page `/metrics`.
     pub(crate) fn page(&self) -> Vec<u8> {
-        let mut page = Vec::new();
-        if let Err(error) = TextEncoder::new().encode(&self.0.registry.gather(), &mut page) {
-            tracing::warn!(%error, "failed to encode the metrics");
-        }
+        let mut page = monitoring::encode(&self.0.registry.gather());
         let is_leading = u8::from(self.0.is_leading.load(Ordering::Relaxed));
         page.extend_from_slice(
             format!(
@@ -312,7 +287,7 @@ mod tests {
     fn metrics_have_the_names_that_dashboards_read() {
         let monitor = Monitor::default();
         monitor.attempted("unschedulable", "default-scheduler", Duration::from_millis(3));
-        monitor.requested("api:6443", "GET", "200", Duration::from_millis(3));
+        monitor.requests().observe("api:6443", "GET", Some("200"), Duration::from_millis(3));
         monitor.durations().took(
             crate::plugins::ExtensionPoint::Filter,
             "Success",

@@ -1,4 +1,4 @@
-//! Counts requests to the API server, and limits their rate if that is configured.
+//! Limits the rate of requests to the API server, if that is configured.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -11,47 +11,6 @@ use tokio::time::Instant;
 use tower::Service;
 
 use crate::configuration::RequestRate;
-use crate::monitor::Monitor;
-
-/// A transport whose requests the monitor counts. `host` names the server in the metrics.
-pub(crate) fn counted(transport: Transport, monitor: Monitor, host: &str) -> Transport {
-    let host = host.trim_start_matches("https://").trim_start_matches("http://").into();
-    Transport::local(LocalService::new(Counted { transport, monitor, host }))
-}
-
-#[derive(Clone)]
-struct Counted {
-    transport: Transport,
-    monitor: Monitor,
-    host: Arc<str>,
-}
-
-impl Service<Request<Body>> for Counted {
-    type Response = Response<Body>;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<Response<Body>, BoxError>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.transport.poll_ready(context).map_err(BoxError::from)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (monitor, host, method) = (self.monitor.clone(), self.host.clone(), request.method().clone());
-        let response = self.transport.call(request);
-        Box::pin(async move {
-            let sent = Instant::now();
-            let response = response.await.map_err(BoxError::from);
-            let code = response.as_ref().map_or("<error>", |response| {
-                let known =
-                    ["200", "201", "400", "401", "403", "404", "409", "410", "422", "429", "500", "503"];
-                let code = response.status();
-                known.into_iter().find(|known| *known == code.as_str()).unwrap_or("other")
-            });
-            monitor.requested(&host, method.as_str(), code, sent.elapsed());
-            response
-        })
-    }
-}
 
 /// A transport whose requests wait until the rate allows them.
 pub(crate) fn throttled(transport: Transport, rate: RequestRate) -> Transport {

@@ -1,4 +1,5 @@
 //! `/healthz`, `/livez`, `/readyz`: the checks, `?verbose`, `?exclude=`, and one path per check.
+//! `/metrics/slis` has their results.
 //!
 //! Invariant: the response names each failed check; the reason is only in the log.
 //! The names are kube-apiserver's. One of its hooks that has nothing like it in this server has no check.
@@ -10,7 +11,9 @@ use apimachinery::status::{Status, quote};
 use apirequest::info::query_pairs;
 use apirequest::{Body, response};
 use auth::authz::Authorized;
+use futures_util::future::join_all;
 use http::{Response, StatusCode};
+use monitoring::HealthIndicators;
 use supervise::Failure;
 use tokio::time::Instant;
 use tracing::warn;
@@ -96,10 +99,7 @@ pub(crate) async fn serve(
     request: &Authorized,
 ) -> Option<Result<Response<Body>, Status>> {
     let (endpoint, check) = split(&request.info().path)?;
-    let mut checks = checks_of(endpoint)?;
-    if !server.config().feature_gates.is_on("WatchCacheInitializationPostStartHook") {
-        checks.retain(|(_, check)| *check != Check::CachesFilled);
-    }
+    let checks = enabled_checks(server, endpoint)?;
     if !check.is_empty() {
         let (name, check) = checks.into_iter().find(|(name, _)| *name == check)?;
         return Some(Ok(match run(server, endpoint, check, Instant::now()).await {
@@ -112,6 +112,40 @@ pub(crate) async fn serve(
     }
     let query = request.parts().uri.query().unwrap_or("");
     Some(Ok(all(server, endpoint, &checks, query).await))
+}
+
+/// The page `/metrics/slis`. The checks run first, because no kubelet probes a server that runs outside of a pod.
+pub(crate) async fn indicators(server: &ApiServer) -> Vec<u8> {
+    let began = Instant::now();
+    let mut checks = Vec::new();
+    for endpoint in HealthIndicators::ENDPOINTS {
+        let enabled = enabled_checks(server, endpoint).unwrap_or_default();
+        checks.extend(enabled.into_iter().map(|(name, check)| observe(server, endpoint, name, check, began)));
+    }
+
+    // Together, so that a store that does not answer costs one timeout.
+    join_all(checks).await;
+    server.0.health_indicators.page()
+}
+
+async fn observe(
+    server: &ApiServer,
+    endpoint: &str,
+    name: &str,
+    check: Check,
+    began: Instant,
+) -> Result<(), CheckError> {
+    let result = run(server, endpoint, check, began).await;
+    server.0.health_indicators.observe(endpoint, name, result.is_ok());
+    result
+}
+
+fn enabled_checks(server: &ApiServer, endpoint: &str) -> Option<Vec<(&'static str, Check)>> {
+    let mut checks = checks_of(endpoint)?;
+    if !server.config().feature_gates.is_on("WatchCacheInitializationPostStartHook") {
+        checks.retain(|(_, check)| *check != Check::CachesFilled);
+    }
+    Some(checks)
 }
 
 fn checks_of(endpoint: &str) -> Option<Vec<(&'static str, Check)>> {
@@ -165,7 +199,7 @@ async fn all(server: &ApiServer, endpoint: &str, checks: &[(&str, Check)], query
             lines.push_str(&format!("[+]{name} excluded: ok\n"));
             continue;
         }
-        match run(server, endpoint, check, began).await {
+        match observe(server, endpoint, name, check, began).await {
             Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
             Err(why) => {
                 warn!(check = name, %why, "health check failed");

@@ -13,12 +13,12 @@ use http::header::HeaderValue;
 use http::{Method, Response, StatusCode};
 use serde_json::json;
 
-use super::{discovery, health, is_bindings, metrics, openapi, reviews, version};
-use crate::{ApiServer, Handler, MountedRequest};
+use super::{discovery, health, is_bindings, metrics, openapi, reviews};
+use crate::{ApiServer, Handler, MountedRequest, version};
 
 /// Paths listed by `/`, besides those of the API groups.
 const PATHS: &[&str] =
-    &["/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"];
+    &["/healthz", "/livez", "/metrics", "/metrics/slis", "/openapi/v2", "/openapi/v3", "/readyz", "/version"];
 
 /// Whether the request does not concern stored objects.
 pub(crate) fn handles(request: &Authorized) -> bool {
@@ -52,7 +52,11 @@ pub(crate) async fn dispatch(server: &ApiServer, request: Authorized) -> Result<
         ["version"] => {
             Ok(response::json(StatusCode::OK, &version::info(server.config().feature_gates.releases())))
         }
-        ["metrics"] => Ok(metrics(server)),
+        ["metrics"] => {
+            server.aggregation().update_metrics();
+            Ok(metrics(server, server.metrics().render().0))
+        }
+        ["metrics", "slis"] => Ok(metrics(server, health::indicators(server).await)),
         ["healthz" | "livez" | "readyz", ..] => {
             health::serve(server, &request).await.unwrap_or_else(|| Ok(response::page_not_found()))
         }
@@ -124,10 +128,7 @@ fn issuer(server: &ApiServer) -> Result<Response<Body>, Status> {
     Ok(response::json(StatusCode::OK, &document))
 }
 
-fn metrics(server: &ApiServer) -> Response<Body> {
-    let (text, content_type) = server.metrics().render();
-    let text = metrics::restrict(text, &server.config().metrics);
-    let content_type =
-        HeaderValue::try_from(content_type).unwrap_or(HeaderValue::from_static("text/plain; version=0.0.4"));
-    response::bytes(StatusCode::OK, content_type, text)
+fn metrics(server: &ApiServer, page: Vec<u8>) -> Response<Body> {
+    let page = metrics::restrict(page, &server.config().metrics);
+    response::bytes(StatusCode::OK, HeaderValue::from_static("text/plain; version=0.0.4"), page)
 }

@@ -57,6 +57,7 @@ enum LoadError {
 /// The certificates from a client's handshake, leaf first, with the last results.
 pub struct PeerCertificates {
     chain: Vec<CertificateDer<'static>>,
+    expires_s: Option<i64>,
     as_client: CachedResult<Result<Option<Arc<User>>, CertificateError>>,
     as_proxy: CachedResult<Result<(), CertificateError>>,
 }
@@ -79,7 +80,15 @@ fn cached<T: Clone>(result: &CachedResult<T>, verify: impl FnOnce() -> T) -> T {
 
 impl PeerCertificates {
     pub fn new(chain: Vec<CertificateDer<'static>>) -> PeerCertificates {
-        PeerCertificates { chain, as_client: Mutex::new(None), as_proxy: Mutex::new(None) }
+        let leaf = chain.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+        let expires_s = leaf.map(|(_, leaf)| leaf.validity().not_after.timestamp());
+        PeerCertificates { chain, expires_s, as_client: Mutex::new(None), as_proxy: Mutex::new(None) }
+    }
+
+    /// The end of the leaf's validity, in seconds since 1970.
+    #[doc(hidden)]
+    pub fn expires_s(&self) -> Option<i64> {
+        self.expires_s
     }
 
     /// Whether this is a front proxy, which may name users.

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 
+use monitoring::WorkQueue;
+
 use super::pace::Pace;
 use crate::cache::PendingWrite;
 use crate::object::Key;
@@ -49,6 +51,8 @@ enum State {
 #[derive(Debug, Default)]
 struct Item {
     state: State,
+    /// When it became ready, or began to run.
+    since_ms: u64,
     /// A change arrived during the execution of the plan.
     changed: bool,
     /// The plan that runs is a large one.
@@ -81,6 +85,8 @@ pub(super) struct Queue {
     now_ms: u64,
     /// The controller to be served next.
     turn: usize,
+    /// By controller; empty if no port serves them.
+    metrics: Vec<WorkQueue>,
 }
 
 impl Queue {
@@ -99,7 +105,12 @@ impl Queue {
             pace: Pace::default(),
             now_ms: 0,
             turn: 0,
+            metrics: Vec::new(),
         }
+    }
+
+    pub(super) fn with_metrics(self, metrics: Vec<WorkQueue>) -> Queue {
+        Queue { metrics, ..self }
     }
 
     /// Requests a plan.
@@ -112,6 +123,8 @@ impl Queue {
             }
             State::Idle => {
                 item.state = State::Ready;
+                item.since_ms = self.now_ms;
+                self.metrics.get(task.controller).inspect(|metrics| metrics.added());
                 self.ready[task.controller].push_back(task.key);
             }
             State::Running => item.changed = true,
@@ -131,9 +144,13 @@ impl Queue {
         self.timers.insert((due_ms, task));
     }
 
+    pub(super) fn set_time(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+    }
+
     /// Marks keys as ready whose time has come.
     pub(super) fn advance(&mut self, now_ms: u64) {
-        self.now_ms = now_ms;
+        self.set_time(now_ms);
         while self.pausing.first().is_some_and(|(until_ms, _)| *until_ms <= now_ms) {
             self.pausing.pop_first().into_iter().for_each(|(_, task)| self.forget(&task));
         }
@@ -171,6 +188,8 @@ impl Queue {
             let item = self.items.entry(task.clone()).or_default();
             item.state = State::Running;
             item.changed = false;
+            let waited_ms = self.now_ms - std::mem::replace(&mut item.since_ms, self.now_ms);
+            self.metrics.get(controller).inspect(|metrics| metrics.taken(waited_ms));
             self.running[controller] += 1;
             return Some((task, item.failure.clone()));
         }
@@ -194,6 +213,7 @@ impl Queue {
         }
         if let Some(item) = self.finish(task) {
             item.state = State::Deferred;
+            self.metrics.get(task.controller).inspect(|metrics| metrics.added());
             self.deferred[task.controller].push_back(task.key.clone());
         }
         false
@@ -234,6 +254,7 @@ impl Queue {
         failure: Failure,
         now_ms: u64,
     ) -> u32 {
+        self.metrics.get(task.controller).inspect(|metrics| metrics.failed());
         let Some(item) = self.finish(&task) else { return 0 };
         // The next plan reports a refusal, or avoids a name that is taken. That must not wait as long as the failures
         // of the other kind before it have.
@@ -292,6 +313,7 @@ impl Queue {
         self.running[task.controller] -= 1;
         self.large_running[task.controller] -= usize::from(std::mem::take(&mut item.is_large));
         item.state = State::Idle;
+        self.metrics.get(task.controller).inspect(|metrics| metrics.finished(self.now_ms - item.since_ms));
         Some(item)
     }
 

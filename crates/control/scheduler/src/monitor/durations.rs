@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use prometheus::{HistogramOpts, HistogramVec, Registry, exponential_buckets};
 
-use super::register;
 use crate::cycle::Attempt;
 use crate::plugins::ExtensionPoint;
+use monitoring::register;
 
 /// One pod in so many has its plugins measured.
 const SAMPLE: u32 = 10;

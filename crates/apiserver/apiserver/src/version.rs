@@ -15,7 +15,7 @@ pub(crate) fn info(releases: Releases) -> serde_json::Value {
         "emulationMinor": releases.emulated.0.to_string(),
         "minCompatibilityMajor": MAJOR.to_string(),
         "minCompatibilityMinor": releases.min_compatible.0.to_string(),
-        "gitVersion": format!("v{}.0+binnacle-{}", releases.binary(), env!("CARGO_PKG_VERSION")),
+        "gitVersion": git_version(releases),
         "gitCommit": "",
         "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z",
@@ -23,6 +23,10 @@ pub(crate) fn info(releases: Releases) -> serde_json::Value {
         "compiler": "rustc",
         "platform": format!("{}/{}", std::env::consts::OS, platform()),
     })
+}
+
+pub(crate) fn git_version(releases: Releases) -> String {
+    format!("v{}.0+binnacle-{}", releases.binary(), env!("CARGO_PKG_VERSION"))
 }
 
 /// Go's name of the processor architecture.
