@@ -362,6 +362,14 @@ fn stop(pod: Pod<'_>, now: Now) -> Update {
         if pod.status().container_statuses().is_empty() {
             set_waiting(pod, &mut status);
         }
+        if PodStatus::of(&status).phase_enum() != PodPhase::Running
+            && !pod.spec().init_containers().is_empty()
+        {
+            // Only the first one has had its turn.
+            end(PodStatusMut::of(&mut status).init_container_statuses().items().take(1), KILLED, now);
+            PodStatusMut::of(&mut status).phase().set("Failed");
+            return Update::Status(derive_status(pod, status, now));
+        }
         end_all(&mut status, setting(pod, EXIT_CODE).filter(|code| *code != 0).unwrap_or(TERMINATED), now);
         return Update::Status(derive_status(pod, status, now));
     }
