@@ -48,8 +48,8 @@ impl Controller for ResourceQuotaController {
         if let Some(quota) = change.of::<ResourceQuota>() {
             if quota.differs(|quota| quota.spec().json()) {
                 known.remove(&key);
+                keys.push(key);
             }
-            keys.push(key);
         } else if change.kind == Kind::Pod {
             let from_namespace = known.range_mut(Key::new(&key.namespace, "")..);
             for (_, pods) in from_namespace.take_while(|(quota, _)| quota.namespace == key.namespace) {
@@ -78,6 +78,13 @@ impl Controller for ResourceQuotaController {
     ) -> Vec<(Key, u64)> {
         let by = i64::from(new.is_some()) - i64::from(old.is_some());
         let namespace = new.or(old).map_or("", |object| meta::of(object).namespace());
+        // The object that has raised the usage comes by another watch. A recount before it would lower the usage again.
+        if let Some(quota) =
+            new.filter(|_| by == 0 && resource.group.is_empty() && resource.plural == "resourcequotas")
+        {
+            return vec![(Key::of(quota), SETTLE_MS)];
+        }
+
         let mut quotas = cache.in_namespace::<ResourceQuota>(namespace).peekable();
         let is_resized = |(old, new)| changes_usage(resource, old, new);
         if namespace.is_empty()
