@@ -110,9 +110,7 @@ async fn with_recovery_and_deadline(
         match deadline {
             None => filtered.await,
             Some(deadline) => tokio::time::timeout_at(deadline, filtered).await.unwrap_or_else(|_| {
-                let status = Status::timeout("request did not complete within the allotted timeout", 0);
-                audit.set_failure(&status);
-                Ok(terminated(negotiate::error(errors_in, &status)))
+                Err(Status::timeout("request did not complete within the allotted timeout", 0))
             }),
         }
     };
@@ -120,7 +118,10 @@ async fn with_recovery_and_deadline(
         Ok(Ok(response)) => response,
         Ok(Err(status)) => {
             audit.set_failure(&status);
-            negotiate::error(errors_in, &status)
+            let response = negotiate::error(errors_in, &status);
+            let is_overdue =
+                status.code == 504 && deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if is_overdue { terminated(response) } else { response }
         }
         Err(panic) => {
             error!(uri = uri.path(), panic = panic_text(&*panic), "request handler panicked");
