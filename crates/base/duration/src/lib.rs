@@ -34,6 +34,14 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
     Ok(Duration::from_nanos(nanos))
 }
 
+/// Like `parse`, but whole days may come first, as in `30d` or `1d12h`.
+#[doc(hidden)]
+pub fn parse_with_days(text: &str) -> Result<Duration, ParseError> {
+    let Some((days, rest)) = text.split_once('d') else { return parse(text) };
+    let days: u32 = days.parse().map_err(|_| ParseError::Invalid)?;
+    parse(&format!("{}h{rest}", u64::from(days) * 24))
+}
+
 /// Parses a duration that may have a sign. Returns nanoseconds.
 pub fn parse_signed(text: &str) -> Result<i64, ParseError> {
     match text.strip_prefix('-') {

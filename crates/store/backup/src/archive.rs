@@ -10,6 +10,7 @@ use prost::Message;
 
 use crate::file::{Codec, Layout, NEEDS_KEY, Packing, Section};
 use crate::messages::{Body, Head, Index};
+use crate::spans::Timing;
 use crate::target::{Listed, blocking};
 use crate::{Error, Key, Target};
 
@@ -48,6 +49,7 @@ pub(crate) struct BaseFile {
 /// A file whose head has been read.
 pub(crate) struct Opened {
     pub head: Head,
+    pub timing: Timing,
     target: Target,
     codec: Codec,
     layout: Layout,
@@ -121,6 +123,19 @@ impl Archive {
         self.base_files("bases").await
     }
 
+    /// The bases whose manifests can be read, oldest first, and the loss of one that cannot.
+    pub(crate) async fn open_bases(&self) -> Result<(Vec<(BaseFile, Head)>, Option<Error>), Error> {
+        let (mut bases, mut loss) = (Vec::new(), None);
+        for base in self.bases().await? {
+            match self.open(base.file.clone()).await {
+                Ok(opened) => bases.push((base, opened.head)),
+                Err(error) if error.is_loss() => loss = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((bases, loss))
+    }
+
     pub(crate) async fn parts(&self) -> Result<Vec<BaseFile>, Error> {
         self.base_files("parts").await
     }
@@ -159,20 +174,41 @@ impl Archive {
         &self,
         name: String,
         head: Head,
+        timing: Timing,
         body: Body,
         packing: Packing,
-    ) -> Result<(), Error> {
+    ) -> Result<Listed, Error> {
         let codec = Codec { name: name.clone(), key: self.key.clone() };
-        let bytes = blocking(move || codec.encode(&head, &body, packing)).await?;
+        let bytes = blocking(move || codec.encode(&head, &timing, &body, packing)).await?;
+        let size_bytes = bytes.iter().map(|part| part.len() as u64).sum();
+
         let mode = if packing == Packing::Plain { PutMode::Create } else { PutMode::Overwrite };
-        self.target.put(&name, bytes, mode).await
+        self.put(&name, bytes, mode).await?;
+        Ok(Listed { name, size_bytes })
+    }
+
+    async fn put(&self, name: &str, bytes: Vec<Bytes>, mode: PutMode) -> Result<(), Error> {
+        self.check_folder().await?;
+        self.target.put(name, bytes, mode).await
+    }
+
+    /// The backup's own folder marks its target, so that an empty mount point is not taken for the share.
+    pub(crate) async fn check_folder(&self) -> Result<(), Error> {
+        if self.target.has_folder(&self.id).await? {
+            return Ok(());
+        }
+        let reason = format!(
+            "the folder {} of this cluster's backup is not there. If the target is a share, mount it; if the backup is \
+             lost, make that folder, and a new one begins in it",
+            self.id
+        );
+        Err(Error::Target { target: self.target.to_string(), reason })
     }
 
     /// Fails if the target would let one member overwrite the segment of another.
     pub(crate) async fn check_exclusive(&self) -> Result<(), Error> {
         for _ in 0..2 {
-            match self.target.put(&format!("{}/probe", self.id), vec!["probe".into()], PutMode::Create).await
-            {
+            match self.put(&format!("{}/probe", self.id), vec!["probe".into()], PutMode::Create).await {
                 Err(Error::Exists(_)) => return Ok(()),
                 created => created?,
             }
@@ -216,8 +252,20 @@ impl Archive {
         let beginning = self.target.get(&file.name, 0..file.size_bytes.min(BEGINNING_SIZE_BYTES)).await?;
         let codec = Codec { name: file.name, key: self.key.clone() };
         let layout = codec.layout(&beginning, file.size_bytes)?;
-        let opened = Opened { head: Head::default(), target: self.target.clone(), codec, layout, beginning };
-        Ok(Opened { head: opened.section(Section::Head).await?, ..opened })
+        let (head, timing) = Default::default();
+        let opened = Opened { head, timing, target: self.target.clone(), codec, layout, beginning };
+        Ok(Opened {
+            head: opened.section(Section::Head).await?,
+            timing: opened.section(Section::Head).await?,
+            ..opened
+        })
+    }
+
+    /// Reads every byte of a file.
+    pub(crate) async fn check_whole(&self, file: Listed) -> Result<(), Error> {
+        let opened = self.open(file).await?;
+        opened.index().await?;
+        opened.body().await.map(drop)
     }
 
     pub(crate) async fn read(&self, file: Listed) -> Result<(Head, Body), Error> {

@@ -5,10 +5,13 @@
 use mvcc::{Saved, SavedRecord};
 use replica::Frozen;
 
+use crate::archive::BaseFile;
 use crate::clock::now_ms;
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
+use crate::record::ANCESTORS_HOLDER;
 use crate::shared::{Shared, Written};
+use crate::spans::Timing;
 use crate::target::blocking;
 use crate::{Archive, Change, Error};
 
@@ -16,7 +19,10 @@ const PART_SIZE_BYTES: usize = 4 << 20;
 /// The state file cannot reuse space while it is read. A base is given up if the file grows by its size and this.
 const GROWTH_BYTES_MAX: u64 = 1 << 30;
 
-pub(crate) async fn write(shared: &Shared, Written { archive, segment, .. }: &Written) -> Result<(), Error> {
+pub(crate) async fn write(
+    shared: &Shared,
+    Written { archive, segment, .. }: &Written,
+) -> Result<(BaseFile, Head), Error> {
     let name = format!("{segment:012}-{:08x}", rand::random::<u32>());
     let (head, body) = match write_parts(shared, archive, &name).await {
         Ok(manifest) => manifest,
@@ -27,14 +33,16 @@ pub(crate) async fn write(shared: &Shared, Written { archive, segment, .. }: &Wr
             return Err(error);
         }
     };
-    archive.write(archive.manifest_name(&name), head, body, Packing::Compressed).await?;
+    let file = archive
+        .write(archive.manifest_name(&name), head, Timing::default(), body, Packing::Compressed)
+        .await?;
     tracing::info!(
         backup = archive.id,
         revision = head.revision,
         size_bytes = head.size_bytes,
         "wrote a base of the backup"
     );
-    Ok(())
+    Ok((BaseFile { file, segment: *segment, base: name }, head))
 }
 
 /// Returns the manifest.
@@ -69,7 +77,13 @@ async fn write_parts(shared: &Shared, archive: &Archive, name: &str) -> Result<(
         }
         let part = Body { changes, ..Body::default() };
         archive
-            .write(archive.part_name(name, head.parts), Head::default(), part, Packing::Compressed)
+            .write(
+                archive.part_name(name, head.parts),
+                Head::default(),
+                Timing::default(),
+                part,
+                Packing::Compressed,
+            )
             .await?;
         (records, head.parts, head.size_bytes) = (rest, head.parts + 1, head.size_bytes + size_bytes as u64);
         if file_size_bytes() > file_size_bytes_max {
@@ -89,6 +103,9 @@ fn manifest(frozen: &Frozen, mut state: State) -> Result<(Head, Body), Error> {
             Saved::CompactScheduled(revision) => state.compacted = revision,
             Saved::Lease(lease) => _ = body.leases.insert(lease.id, lease.ttl_s),
             Saved::Auth { .. } | Saved::User(_) | Saved::Role(_) => state.auth.push(MetaRow { key, value }),
+            Saved::Member(ancestors) if ancestors.member == ANCESTORS_HOLDER => {
+                body.ancestors = ancestors.client_urls
+            }
             // A restored cluster has its own.
             Saved::Restored(_)
             | Saved::CompactFinished(_)

@@ -11,8 +11,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ms;
+use crate::record::Record;
 use crate::shared::Shared;
-use crate::{History, Status};
+use crate::{Assurance, History, Status};
 
 /// How long a member that stops waits for the last segment.
 const STOP_TIME_MAX: Duration = Duration::from_secs(3);
@@ -33,7 +34,7 @@ impl Backup {
         };
         let status = Mutex::new(Status { complete_ms: now_ms(), ..Status::default() });
         let backup = Backup {
-            shared: Arc::new(Shared { handle, clock, settings, status }),
+            shared: Arc::new(Shared { handle, clock, settings, status, deletion_error: Mutex::default() }),
             finish: CancellationToken::new(),
             ended: CancellationToken::new(),
         };
@@ -55,7 +56,28 @@ impl Backup {
     }
 
     pub fn status(&self) -> Status {
-        self.shared.status.lock().clone()
+        let status = self.shared.status.lock().clone();
+        let Some(record) = Record::read(&self.shared.handle).filter(|record| record.is_broken) else {
+            return status;
+        };
+
+        let cause = status.upkeep_error.map(|cause| format!(": {cause}")).unwrap_or_default();
+        Status {
+            revision: 0,
+            complete_ms: status.complete_ms.min(record.verified_ms),
+            upkeep_error: Some(format!(
+                "the newest state cannot be restored until a new base is written{cause}"
+            )),
+            ..status
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn assurance(&self) -> Assurance {
+        Assurance {
+            verified_ms: Record::read(&self.shared.handle).map_or(0, |record| record.verified_ms),
+            deletion_error: self.shared.deletion_error.lock().clone(),
+        }
     }
 
     /// Writes what the backup lacks, if that does not take long.
@@ -76,6 +98,12 @@ impl Drop for Backup {
 
 async fn run(shared: Arc<Shared>, finish: CancellationToken, ended: CancellationToken) {
     let (written, newest) = watch::channel(None);
-    tokio::join!(crate::writer::run(&shared, written, finish), crate::upkeep::run(&shared, newest));
+    let writing = async {
+        tokio::join!(crate::writer::run(&shared, written, finish), crate::upkeep::run(&shared, newest));
+    };
+    tokio::select! {
+        () = writing => {}
+        never = shared.clock.keep_confirming(&shared.handle) => match never {},
+    }
     ended.cancel();
 }

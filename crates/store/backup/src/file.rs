@@ -11,6 +11,7 @@ use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use prost::Message;
 
 use crate::messages::{Body, Head, Index};
+use crate::spans::Timing;
 use crate::{Error, Key};
 
 pub(crate) const NEEDS_KEY: &str = "is encrypted, but no key file is given";
@@ -58,11 +59,11 @@ impl Layout {
 }
 
 impl Codec {
-    pub(crate) fn encode(&self, head: &Head, body: &Body, packing: Packing) -> Vec<Bytes> {
+    pub(crate) fn encode(&self, head: &Head, timing: &Timing, body: &Body, packing: Packing) -> Vec<Bytes> {
         let sections = [
-            self.seal(Section::Head, head, packing),
-            self.seal(Section::Index, &Index::of(&body.changes), packing),
-            self.seal(Section::Body, body, packing),
+            self.seal(Section::Head, [head.encode_to_vec(), timing.encode_to_vec()].concat(), packing),
+            self.seal(Section::Index, encoded(&Index::of(&body.changes)), packing),
+            self.seal(Section::Body, encoded(body), packing),
         ];
         let mut prefix = MAGIC.to_vec();
         prefix.extend([FORMAT, u8::from(packing == Packing::Compressed)]);
@@ -121,10 +122,7 @@ impl Codec {
         M::decode(bytes).map_err(|_| self.damaged("it cannot be decoded"))
     }
 
-    fn seal(&self, section: Section, message: &impl Message, packing: Packing) -> Vec<u8> {
-        // With room for tag, nonce and checksum.
-        let mut bytes = Vec::with_capacity(message.encoded_len() + 32);
-        message.encode_raw(&mut bytes);
+    fn seal(&self, section: Section, mut bytes: Vec<u8>, packing: Packing) -> Vec<u8> {
         if packing == Packing::Compressed {
             let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
             bytes = encoder.write_all(&bytes).and_then(|()| encoder.finish()).expect("it writes to memory");
@@ -154,6 +152,13 @@ impl Codec {
     }
 }
 
+/// With room for tag, nonce and checksum.
+fn encoded(message: &impl Message) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(message.encoded_len() + 32);
+    message.encode_raw(&mut bytes);
+    bytes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,7 +172,7 @@ mod tests {
         let change =
             |key: &'static str| Change { key: key.into(), value: "private".into(), ..Change::default() };
         let body = Body { changes: vec![change("abd"), change("abc"), change("b")], ..Body::default() };
-        codec.encode(&Head { revision: 7, ..Head::default() }, &body, packing).concat()
+        codec.encode(&Head { revision: 7, ..Head::default() }, &Timing::default(), &body, packing).concat()
     }
 
     fn read(codec: &Codec, file: &[u8]) -> Result<(Head, Index, Body), Error> {

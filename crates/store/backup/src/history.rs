@@ -3,36 +3,29 @@
 //! Invariants: an answer says how far back the search could see, and what it could not read. No search runs on the
 //! caller's thread, which may be Raft's. Not here: who may ask (store, apiserver).
 
+mod reader;
 mod search;
+mod window;
 
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
-use mvcc::{EventsBound, KeyRange, RangeCursor, RangeError, RangeQuery};
+use mvcc::{KeyRange, RangeCursor, RangeError, RangeQuery};
 use prost::Message;
 use replica::Handle;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
+use self::reader::{Collector, Reader, STEP};
 use self::search::Search;
-use crate::archive::{BaseFile, Opened, READ_AHEAD};
+use self::window::Window;
+pub use self::window::{Former, Versions, WindowAnswer, WindowQuery};
 use crate::clock::Clock;
-use crate::messages::{Head, Index, time_of};
-use crate::target::{Listed, blocking};
+use crate::target::on_own_thread;
+use crate::timeline::Located;
 use crate::{Archive, Change, Error, Moment, Settings};
 
 const SEARCHES_MAX: usize = 4;
-/// Then the answer has what was found so far. It is below the timeout of a request to the API server.
-const BACKUP_TIME_MAX: Duration = Duration::from_secs(40);
-/// The store's history can only be read forwards, so it is read in windows of so many revisions.
-const WINDOW: i64 = 4096;
-/// A window with more changes than this is read again as a shorter one.
-const WINDOW_SIZE_BYTES_MAX: usize = 32 << 20;
-const STEP: EventsBound = EventsBound { revisions_max: 256, size_bytes_max: 1 << 20 };
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
@@ -76,17 +69,6 @@ pub struct History {
     searches: Arc<Semaphore>,
 }
 
-/// One search under way.
-struct Reader<'a> {
-    history: &'a History,
-    search: Search,
-    limits: Vec<String>,
-    /// The store has the changes from this revision on.
-    compacted: i64,
-    /// The member's clock knows the revisions from this one on.
-    timed: i64,
-}
-
 impl History {
     pub fn new(handle: Handle, settings: Option<Settings>) -> History {
         History { handle, clock: Arc::default(), settings, searches: Arc::new(Semaphore::new(SEARCHES_MAX)) }
@@ -99,17 +81,46 @@ impl History {
 
     /// The answer has every change that was acknowledged before the call.
     pub fn read(&self, query: Query) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.off_thread(async move |history| {
+            let (search, mut limits) = history.collect(|| Search::new(&query)).await?;
+            let since_ms = query.since.map_or(0, |since| since.time_ms);
+            if since_ms != 0 && history.settings.is_none() {
+                limits.extend(history.untimed(since_ms));
+            }
+            Ok(search.into_answer(&query, limits))
+        })
+    }
+
+    /// The keys that have changed since a moment, with what they were then.
+    #[doc(hidden)]
+    pub fn read_window(&self, query: WindowQuery) -> BoxFuture<'_, Result<WindowAnswer, Error>> {
+        self.off_thread(async move |history| {
+            let (revision, doubt) = match query.since.time_ms {
+                0 => (query.since.revision, None),
+                time_ms => history.revision_at(time_ms).await,
+            };
+            let since = revision.max(query.revision_min);
+
+            let (window, mut limits) = history.collect(|| Window::new(&query, since)).await?;
+            limits.extend(doubt.filter(|_| since == revision));
+            Ok(window.into_answer(limits))
+        })
+    }
+
+    fn off_thread<T: Send + 'static>(
+        &self,
+        search: impl AsyncFnOnce(History) -> Result<T, Error> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T, Error>> {
         Box::pin(async move {
             let place = self.searches.clone().acquire_owned().await.map_err(Error::store)?;
             self.handle.read_barrier().await.map_err(Error::store)?;
-            let (history, runtime, stop) =
-                (self.clone(), tokio::runtime::Handle::current(), CancellationToken::new());
-            let _stop_on_drop = stop.clone().drop_guard();
-            let searching = blocking(move || {
+
+            let history = self.clone();
+            on_own_thread(async move || {
                 let _place = place;
-                runtime.block_on(stop.run_until_cancelled(history.search(&query)))
-            });
-            searching.await?.unwrap_or_else(|| Err(Error::store("the search was cancelled")))
+                search(history).await
+            })
+            .await
         })
     }
 
@@ -127,202 +138,58 @@ impl History {
         })
     }
 
-    async fn search(&self, query: &Query) -> Result<Answer, Error> {
+    /// Also returns sentences about what could not be seen. Begins again after a compaction.
+    async fn collect<C: Collector>(&self, begin: impl Fn() -> C) -> Result<(C, Vec<String>), Error> {
         loop {
-            let (revision, compacted) =
-                self.handle.read(|store, _| (store.revision(), store.compact_revision().max(1)));
-            let timed = self.clock.start().map_or(revision, |start| start.revision) + 1;
-            let mut reader =
-                Reader { history: self, search: Search::new(query), limits: Vec::new(), compacted, timed };
-            match reader.read(revision).await {
+            let compacted = self.handle.read(|store, _| store.compact_revision());
+            let mut collector = begin();
+            match Reader::read(self, &mut collector).await {
                 Err(Error::Store(_)) if self.handle.read(|store, _| store.compact_revision()) > compacted => {
-                    continue;
                 }
-                read => read?,
+                limits => return Ok((collector, limits?)),
             }
-            let since_ms = query.since.map_or(0, |since| since.time_ms);
-            let start = self
-                .clock
-                .start()
-                .filter(|start| since_ms != 0 && since_ms < start.time_ms && start.revision > compacted);
-            if let Some(start) = start.filter(|_| self.settings.is_none()) {
-                reader.limits.push(format!(
-                    "Changes before the member's start at {start} have no times; ask by revision."
-                ));
-            }
-            return Ok(reader.search.into_answer(query, reader.limits));
-        }
-    }
-}
-
-impl Reader<'_> {
-    async fn read(&mut self, revision: i64) -> Result<(), Error> {
-        // Only the backup has times of the revisions before the member's start.
-        let recent = self.compacted.max(self.timed);
-        self.read_store(recent..revision + 1).await?;
-        let archive =
-            self.history.settings.as_ref().and_then(|settings| settings.archive(&self.history.handle));
-        let mut beginning = None;
-        if let Some(archive) = archive.filter(|_| !self.search.is_done()) {
-            let read = tokio::time::timeout(BACKUP_TIME_MAX, self.read_backup(&archive, recent)).await;
-            match read {
-                Ok(Ok(oldest)) => beginning = oldest,
-                Ok(Err(error @ (Error::TooLarge(_) | Error::Store(_)))) => return Err(error),
-                Ok(Err(error)) => self.limits.push(format!("The backup cannot be read: {error}.")),
-                Err(_) => {
-                    self.limits.push(format!("The search of the backup was ended after {BACKUP_TIME_MAX:?}."))
-                }
-            }
-        }
-        self.read_older(recent).await?;
-        let beginning = beginning.filter(|beginning: &Moment| beginning.revision < self.compacted);
-        match beginning {
-            _ if self.search.is_done() || self.compacted == 1 => {}
-            Some(beginning) => {
-                self.limits.push(format!("The history begins with the backup, at {beginning}."))
-            }
-            None => {
-                let beginning = self.moment(self.compacted);
-                let hint = if self.history.settings.is_none() { "; --backup-to keeps more" } else { "" };
-                self.limits
-                    .push(format!("The history begins at {beginning}, where the store was compacted{hint}."));
-            }
-        }
-        Ok(())
-    }
-
-    fn moment(&self, revision: i64) -> Moment {
-        Moment {
-            revision,
-            time_ms: if revision < self.timed { 0 } else { self.history.clock.time_by(revision) },
         }
     }
 
-    fn add_own(&mut self, change: Change) -> Result<(), Error> {
-        self.search.add(&Change { time_ms: self.moment(change.revision).time_ms, ..change })
+    fn archive(&self) -> Option<Archive> {
+        self.settings.as_ref()?.archive(&self.handle)
     }
 
-    async fn read_store(&mut self, mut revisions: Range<i64>) -> Result<(), Error> {
-        let (range, mut window) = (self.search.range.clone(), WINDOW);
-        while !revisions.is_empty() && !self.search.is_done() {
-            let start = revisions.start.max(revisions.end - window);
-            let (mut changes, mut size_bytes, mut next) = (Vec::new(), 0, start);
-            while next < revisions.end && size_bytes <= WINDOW_SIZE_BYTES_MAX {
-                let read = self.history.handle.history(&range, next..revisions.end, STEP).await;
-                let part = read.map_err(Error::store)?;
-                let found = part.batches.iter().flat_map(|batch| Change::of_batch(batch));
-                for change in found.filter(|change| self.search.wants(&change.key)) {
-                    size_bytes += change.size_bytes();
-                    changes.push(change);
-                }
-                next = part.next_revision;
-            }
-            if next < revisions.end {
-                window = next - start;
-                continue;
-            }
-            window = WINDOW.min(2 * window);
-            changes.into_iter().rev().try_for_each(|change| self.add_own(change))?;
-            self.search.reached(self.moment(start - 1));
-            revisions.end = start;
+    /// With a sentence if it is not exact.
+    async fn revision_at(&self, time_ms: i64) -> (i64, Option<String>) {
+        if let Some(revision) = self.clock.revision_at(time_ms) {
+            return (revision, None);
         }
-        Ok(())
-    }
-
-    /// The rest of what the store has: the changes before `recent`, and the values at the compaction.
-    async fn read_older(&mut self, recent: i64) -> Result<(), Error> {
-        self.read_store(self.compacted..recent).await?;
-        let query = RangeQuery { revision: self.compacted, ..RangeQuery::latest(self.search.range.clone()) };
-        let mut cursor = RangeCursor::new(query);
-        while !cursor.is_done() && !self.search.is_done() {
-            let plan =
-                |store: &mvcc::Store| store.range_piece(&mut cursor, STEP.revisions_max, STEP.size_bytes_max);
-            let piece = self.history.handle.read_piece::<RangeError>(plan).await.map_err(Error::store)?;
-            cursor.take(piece).into_iter().try_for_each(|kv| self.add_own(Change::new(0, false, kv)))?;
-        }
-        Ok(())
-    }
-
-    /// Reads what is before `recent`, and returns where the backup begins.
-    async fn read_backup(&mut self, archive: &Archive, recent: i64) -> Result<Option<Moment>, Error> {
-        match self.read_chain(archive, recent).await {
-            // The writer has merged it.
-            Err(Error::Missing(_)) => self.read_chain(archive, recent).await,
-            read => read,
-        }
-    }
-
-    async fn read_chain(&mut self, archive: &Archive, recent: i64) -> Result<Option<Moment>, Error> {
-        let (chain, bases) = (archive.chain().await?, archive.bases().await?);
-        let files = chain.iter().rev().map(|file| open(archive, file.file.clone()));
-        let mut files = stream::iter(files).buffered(READ_AHEAD);
-        // The file that was read before, which is the next one in time.
-        let mut later: Option<(u64, Head)> = None;
-        for file in chain.iter().rev() {
-            let Some((opened, index)) = files.next().await.transpose()? else { break };
-            let end = opened.head.moment();
-            let resumed = match later {
-                None if end.revision + 1 < recent => {
-                    self.read_older(recent).await?;
-                    Some(self.moment(self.compacted)).filter(|start| end.revision + 1 < start.revision)
-                }
-                Some((segment, head)) if head.after > end.revision => {
-                    self.read_base(archive, &bases, segment).await?;
-                    Some(Moment { revision: head.after, time_ms: 0 })
-                }
-                _ => None,
+        let Some(archive) = self.archive() else {
+            return match self.untimed(time_ms) {
+                Some(doubt) => (self.clock.start().map_or(0, |start| start.revision), Some(doubt)),
+                None => (0, None),
             };
-            if self.search.is_done() {
-                return Ok(None);
+        };
+
+        let locating = async {
+            let bases: Vec<Moment> =
+                archive.open_bases().await?.0.iter().map(|(_, head)| head.moment()).collect();
+            archive.locate(time_ms, &bases, &archive.chain().await?).await
+        };
+        let located = tokio::time::timeout(reader::BACKUP_TIME_MAX / 4, locating).await;
+        let start = self.clock.start().map_or(0, |start| start.revision);
+        match located.unwrap_or_else(|_| Err(Error::store("it is too slow"))) {
+            Ok(Located::Exact(revision)) => (revision, None),
+            // The search says where the history begins.
+            Ok(Located::Unknown { error: Error::TooEarly(_), .. }) => (0, None),
+            Ok(Located::Unknown { revision, error }) => {
+                (revision, Some(format!("That time is taken for revision {revision}: {error}.")))
             }
-            self.limits.extend(resumed.map(|to| format!("The history has a gap from {end} to {to}.")));
-            self.search.reached(end);
-            if opened.head.after < recent {
-                self.read_file(&opened, &index).await?;
-            }
-            later = Some((file.first, opened.head));
-        }
-        match later {
-            Some((segment, _)) => self.read_base(archive, &bases, segment).await,
-            None => Ok(None),
+            Err(error) => (start, Some(format!("The backup cannot be read: {error}."))),
         }
     }
 
-    /// Reads the first base from this segment on, for the values that are older than the segments.
-    async fn read_base(
-        &mut self,
-        archive: &Archive,
-        bases: &[BaseFile],
-        segment: u64,
-    ) -> Result<Option<Moment>, Error> {
-        let Some(base) = bases.iter().find(|base| base.segment >= segment) else { return Ok(None) };
-        let head = archive.open(base.file.clone()).await?.head;
-        self.search.reached(head.moment());
-        for part in archive.parts_of(base, &head, &archive.parts().await?).into_iter().rev() {
-            if !self.search.is_done() {
-                let (opened, index) = open(archive, part?).await?;
-                self.read_file(&opened, &index).await?;
-            }
-        }
-        Ok(Some(head.moment()))
+    /// A sentence if the store has changes from before its start, and the time is among them.
+    fn untimed(&self, time_ms: i64) -> Option<String> {
+        let compacted = self.handle.read(|store, _| store.compact_revision().max(1));
+        let start =
+            self.clock.start().filter(|start| time_ms < start.time_ms && start.revision > compacted)?;
+        Some(format!("Changes before the member's start at {start} have no times; ask by revision."))
     }
-
-    async fn read_file(&mut self, opened: &Opened, index: &Index) -> Result<(), Error> {
-        if index.has(|key| self.search.wants(key)) {
-            let body = opened.body().await?;
-            for change in body.changes.into_iter().rev() {
-                self.search.add(&Change {
-                    time_ms: time_of(&body.moments, change.revision).unwrap_or(0),
-                    ..change
-                })?;
-            }
-        }
-        Ok(())
-    }
-}
-
-async fn open(archive: &Archive, file: Listed) -> Result<(Opened, Index), Error> {
-    let opened = archive.open(file).await?;
-    let index = opened.index().await?;
-    Ok((opened, index))
 }

@@ -44,7 +44,7 @@ pub struct Change {
     pub time_ms: i64,
 }
 
-/// Describes a file.
+/// Describes a file. The tags 12 and 13 are those of `Timing`.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Head {
     /// A segment has the changes after this revision, up to `revision`.
@@ -52,7 +52,7 @@ pub(crate) struct Head {
     pub after: i64,
     #[prost(int64, tag = 2)]
     pub revision: i64,
-    /// Everything in the file had happened by then.
+    /// Everything in the file had happened by then, by the writer's clock. It may have been set since the last file.
     #[prost(int64, tag = 3)]
     pub time_ms: i64,
     /// The first segment of the run: the segments since the last gap.
@@ -101,6 +101,9 @@ pub(crate) struct Body {
     pub leases: BTreeMap<i64, i64>,
     #[prost(message, repeated, tag = 4)]
     pub states: Vec<State>,
+    /// Only in a manifest: the backups from which the cluster descends (record.rs).
+    #[prost(string, repeated, tag = 5)]
+    pub ancestors: Vec<String>,
 }
 
 /// What changes without a revision.

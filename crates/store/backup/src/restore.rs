@@ -13,6 +13,8 @@ use replica::NewState;
 
 use crate::archive::{BaseFile, READ_AHEAD, Segment};
 use crate::messages::{Body, Head, MetaRow, State, time_of};
+use crate::record::Ancestor;
+use crate::timeline::Located;
 use crate::{Archive, Change, Error, Files, Moment};
 
 /// For a lease that ended so soon that the backup did not see it.
@@ -25,7 +27,7 @@ pub type Progress<'a> = &'a dyn Fn(u64, u64);
 pub enum Wanted {
     Newest,
     Revision(i64),
-    /// The last state that is known to have existed by then.
+    /// The state at that time, if the backup knows it.
     Time {
         time_ms: i64,
     },
@@ -43,10 +45,21 @@ pub struct Point {
     chain: Vec<Segment>,
 }
 
+/// Gets the changes of a restore, in order.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(Vec<Change>) -> Result<(), Error>;
+
+/// What a restore has besides changes.
+pub(crate) struct Restored {
+    moment: Moment,
+    files: Files,
+    meta: Vec<Row>,
+}
+
 /// What has been restored so far.
 struct Replay<'a> {
     point: &'a Point,
-    state: &'a mut NewState,
+    sink: Sink<'a>,
+    ancestors: Vec<String>,
     reached: Moment,
     compacted: i64,
     auth: Vec<MetaRow>,
@@ -58,16 +71,21 @@ struct Replay<'a> {
 }
 
 impl Archive {
-    pub async fn find(&self, wanted: Wanted) -> Result<Point, Error> {
-        let (mut bases, mut loss) = (Vec::new(), None);
-        for base in self.bases().await? {
-            match self.open(base.file.clone()).await {
-                Ok(opened) => bases.push((base, opened.head)),
-                Err(error) if error.is_loss() => loss = Some(error),
-                Err(error) => return Err(error),
+    /// The newest state in a segment that can be read.
+    #[doc(hidden)]
+    pub async fn end(&self) -> Result<Moment, Error> {
+        for file in self.chain().await?.into_iter().rev() {
+            match self.open(file.file).await {
+                Err(error) if error.is_loss() => {}
+                opened => return Ok(opened?.head.moment()),
             }
         }
-        let (Some((_, first)), Some((_, last))) = (bases.first(), bases.last()) else {
+        Err(Error::Empty(self.target.to_string()))
+    }
+
+    pub async fn find(&self, wanted: Wanted) -> Result<Point, Error> {
+        let (mut bases, loss) = self.open_bases().await?;
+        let (Some((_, first)), Some((newest, last))) = (bases.first(), bases.last()) else {
             return Err(loss.unwrap_or_else(|| Error::Empty(self.target.to_string())));
         };
         let (beginning, mut end) = (first.moment(), last.moment());
@@ -76,8 +94,13 @@ impl Archive {
             match self.open(file.file.clone()).await {
                 Ok(opened) if opened.head.revision < end.revision => {}
                 Ok(opened) => end = opened.head.moment(),
-                // Earlier states do not need it.
-                Err(error) if error.is_loss() && !matches!(wanted, Wanted::Newest) => continue,
+                // Neither the newest base nor an earlier state needs it.
+                Err(error)
+                    if error.is_loss()
+                        && (file.last <= newest.segment || !matches!(wanted, Wanted::Newest)) =>
+                {
+                    continue;
+                }
                 Err(error) => return Err(error),
             }
             break;
@@ -87,46 +110,19 @@ impl Archive {
             Wanted::Revision(revision) if revision > end.revision => return Err(Error::TooLate(end)),
             Wanted::Revision(revision) => (revision, i64::MAX),
             Wanted::Time { time_ms } => {
-                let base = bases
-                    .iter()
-                    .rfind(|(_, head)| head.time_ms <= time_ms)
-                    .ok_or(Error::TooEarly(beginning))?;
-                (self.revision_at(time_ms, base, &chain).await?, time_ms)
+                let states: Vec<Moment> = bases.iter().map(|(_, head)| head.moment()).collect();
+                match self.locate(time_ms, &states, &chain).await? {
+                    Located::Exact(revision) => (revision, time_ms),
+                    Located::Unknown { error, .. } => return Err(error),
+                }
             }
         };
-        bases.retain(|(_, head)| head.revision <= revision && head.time_ms <= time_ms_max);
+
+        bases.retain(|(_, head)| is_in_time(head.moment(), revision, time_ms_max));
         if bases.is_empty() {
             return Err(loss.unwrap_or(Error::TooEarly(beginning)));
         }
         Ok(Point { revision, end, time_ms_max, bases, chain })
-    }
-
-    async fn revision_at(
-        &self,
-        time_ms: i64,
-        (base, head): &(BaseFile, Head),
-        chain: &[Segment],
-    ) -> Result<i64, Error> {
-        let (mut reached, mut segment) = (head.moment(), base.segment);
-        let behind = || chain.iter().filter(|file| file.last > base.segment);
-        let mut files = stream::iter(behind().map(|file| self.open(file.file.clone()))).buffered(READ_AHEAD);
-        for file in behind() {
-            if file.first > segment + 1 {
-                return Err(self.missing(segment + 1, file.first - 1));
-            }
-            let Some(opened) = files.next().await.transpose()? else { break };
-            if opened.head.after > reached.revision {
-                return Err(Error::Gap { from: reached, to: opened.head.moment() });
-            }
-            if opened.head.time_ms > time_ms {
-                let earlier =
-                    opened.body().await?.moments.into_iter().filter(|moment| moment.time_ms <= time_ms);
-                return Ok(earlier.map(|moment| moment.revision).fold(reached.revision, i64::max));
-            }
-            segment = file.last;
-            reached = if opened.head.revision < reached.revision { reached } else { opened.head.moment() };
-        }
-        Ok(reached.revision)
     }
 
     /// Fills the state. With `raised`, the store goes on at that revision, and everything before counts as compacted.
@@ -138,6 +134,44 @@ impl Archive {
         state: &mut NewState,
         progress: Progress<'_>,
     ) -> Result<(Moment, Files), Error> {
+        let mut add = |changes: Vec<Change>| {
+            state.add(changes.into_iter().map(Change::into_row).collect()).map_err(Error::store)
+        };
+        let Restored { moment, files, meta } = self.replay_into(point, raised, &mut add, progress).await?;
+        state.add(meta).map_err(Error::store)?;
+        Ok((moment, files))
+    }
+
+    /// The keys that exist in that state, with their values.
+    #[doc(hidden)]
+    pub async fn read_keys(
+        &self,
+        point: &Point,
+        progress: Progress<'_>,
+    ) -> Result<(Moment, BTreeMap<Bytes, Bytes>), Error> {
+        let mut keys = BTreeMap::new();
+        let mut apply = |changes: Vec<Change>| {
+            for change in changes {
+                if change.is_deletion() {
+                    keys.remove(&change.key);
+                } else {
+                    // Copies, which do not keep a whole file in memory.
+                    keys.insert(Bytes::copy_from_slice(&change.key), Bytes::copy_from_slice(&change.value));
+                }
+            }
+            Ok(())
+        };
+        let restored = self.replay_into(point, None, &mut apply, progress).await?;
+        Ok((restored.moment, keys))
+    }
+
+    pub(crate) async fn replay_into(
+        &self,
+        point: &Point,
+        raised: Option<i64>,
+        sink: Sink<'_>,
+        progress: Progress<'_>,
+    ) -> Result<Restored, Error> {
         let (base, head) = point.bases.last().ok_or_else(|| Error::Empty(self.target.to_string()))?;
         let parts =
             self.parts_of(base, head, &self.parts().await?).into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -153,7 +187,7 @@ impl Archive {
             done_bytes += size_bytes;
             progress(done_bytes.min(total_bytes), total_bytes);
         };
-        let mut replay = Replay::begin(point, state, head, self.read(base.file.clone()).await?.1);
+        let mut replay = Replay::begin(point, sink, head, self.read(base.file.clone()).await?.1);
         let mut reading = stream::iter(parts.iter().map(|part| self.read(part.clone()))).buffered(READ_AHEAD);
         for part in &parts {
             let Some((_, body)) = reading.next().await.transpose()? else { break };
@@ -179,7 +213,7 @@ impl Archive {
         if replay.reached.revision < point.revision {
             return Err(self.missing(segment + 1, 0));
         }
-        replay.finish(raised)
+        Ok(replay.finish(&self.id, raised))
     }
 
     /// Applies the segments after `segment`, and counts it up.
@@ -218,11 +252,12 @@ impl Point {
 }
 
 impl<'a> Replay<'a> {
-    fn begin(point: &'a Point, state: &'a mut NewState, head: &Head, manifest: Body) -> Replay<'a> {
+    fn begin(point: &'a Point, sink: Sink<'a>, head: &Head, manifest: Body) -> Replay<'a> {
         let State { compacted, auth, files, .. } = manifest.states.into_iter().next().unwrap_or_default();
         Replay {
             point,
-            state,
+            sink,
+            ancestors: manifest.ancestors,
             reached: head.moment(),
             compacted,
             auth,
@@ -236,7 +271,7 @@ impl<'a> Replay<'a> {
     fn apply(
         &mut self,
         head: &Head,
-        Body { mut changes, moments, leases, states }: Body,
+        Body { mut changes, moments, leases, states, .. }: Body,
     ) -> Result<(), Error> {
         let (after, wanted) = (self.reached.revision, self.point.revision);
         if head.after > after && after < wanted {
@@ -251,7 +286,8 @@ impl<'a> Replay<'a> {
         }
         // Earlier ones are in the base.
         for state in states.into_iter().filter(|state| state.revision >= after) {
-            let is_in_time = state.revision <= wanted && state.time_ms <= self.point.time_ms_max;
+            let moment = Moment { revision: state.revision, time_ms: state.time_ms };
+            let is_in_time = is_in_time(moment, wanted, self.point.time_ms_max);
             if !state.files.is_empty() && (is_in_time || !self.has_late_files) {
                 self.files = state.files;
             }
@@ -274,10 +310,11 @@ impl<'a> Replay<'a> {
                 _ => self.leases_of_keys.insert(Bytes::copy_from_slice(key), *lease),
             };
         }
-        self.state.add(changes.into_iter().map(Change::into_row).collect()).map_err(Error::store)
+        (self.sink)(changes)
     }
 
-    fn finish(self, raised: Option<i64>) -> Result<(Moment, Files), Error> {
+    /// `id` is that of the backup.
+    fn finish(self, id: &str, raised: Option<i64>) -> Restored {
         let revision = raised.unwrap_or(self.reached.revision);
         let compacted = Some(raised.unwrap_or(self.compacted)).filter(|revision| *revision >= 0);
         let lease = |id: i64| {
@@ -285,10 +322,16 @@ impl<'a> Replay<'a> {
             Saved::Lease(LeaseTime { id, ttl_s, remaining_s: 0 })
         };
         let leases = self.leases_of_keys.into_values().collect::<BTreeSet<i64>>().into_iter().map(lease);
-        let saved = [Saved::Revision(revision), Saved::Restored(revision)].into_iter();
+        let parent = Ancestor { id: id.to_owned(), revision: self.reached.revision };
+        let ancestors = Saved::Member(parent.into_attributes(self.ancestors));
+        let saved = [Saved::Revision(revision), Saved::Restored(revision), ancestors].into_iter();
         let rows = saved.chain(compacted.map(Saved::CompactScheduled)).chain(leases).map(Saved::into_row);
         let auth = self.auth.into_iter().map(|row| Row::Meta(row.key, row.value));
-        self.state.add(rows.chain(auth).collect()).map_err(Error::store)?;
-        Ok((self.reached, self.files))
+        Restored { moment: self.reached, files: self.files, meta: rows.chain(auth).collect() }
     }
+}
+
+/// The time decides only within the wanted revision, because the clock may have been set since earlier ones.
+fn is_in_time(moment: Moment, wanted: i64, time_ms_max: i64) -> bool {
+    moment.revision < wanted || moment.revision == wanted && moment.time_ms <= time_ms_max
 }

@@ -5,11 +5,8 @@ use std::time::Duration;
 
 use replica::Handle;
 
+use crate::record::Record;
 use crate::{Archive, Files, Key, Target};
-
-/// The id of the backup is stored as the name of this member, which does not exist. So all members have it, it takes
-/// no revision, no client can delete it, and a restore drops it.
-pub(crate) const ID_HOLDER: u64 = u64::MAX;
 
 #[derive(Clone)]
 pub struct Settings {
@@ -28,7 +25,7 @@ impl Settings {
 
     /// None until the cluster has chosen an id.
     pub(crate) fn archive(&self, handle: &Handle) -> Option<Archive> {
-        let id = handle.read(|store, _| Some(store.member_attributes(ID_HOLDER)?.name.clone()))?;
+        let id = Record::read(handle)?.id;
         Some(Archive { target: self.target.clone(), key: self.key.clone(), id })
     }
 }

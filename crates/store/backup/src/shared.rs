@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mvcc::{Caller, Command, MemberAttributes};
+use mvcc::{Caller, Command};
 use parking_lot::Mutex;
 use replica::Handle;
 
 use crate::clock::{Clock, now_ms};
-use crate::settings::ID_HOLDER;
+use crate::record::Record;
 use crate::{Archive, Error, Files, Settings};
 
 /// What a member knows of the backup, also if another one writes it.
@@ -28,11 +28,22 @@ pub struct Status {
     pub upkeep_error: Option<String>,
 }
 
+/// More of what a member knows of the backup.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Assurance {
+    /// When a trial restore last matched the store; 0 if none has.
+    pub verified_ms: i64,
+    /// Why old files stay, such as credentials that may not delete.
+    pub deletion_error: Option<String>,
+}
+
 pub(crate) struct Shared {
     pub handle: Handle,
     pub clock: Arc<Clock>,
     pub settings: Settings,
     pub status: Mutex<Status>,
+    pub deletion_error: Mutex<Option<String>>,
 }
 
 /// The newest segment, while this member is the writer.
@@ -41,6 +52,7 @@ pub(crate) struct Written {
     pub archive: Archive,
     pub segment: u64,
     pub run: u64,
+    pub revision: i64,
 }
 
 impl Status {
@@ -52,13 +64,26 @@ impl Status {
 impl Shared {
     /// Gives the cluster a backup of its own, beside those that the target has.
     pub(crate) async fn choose_id(&self) -> Result<(), Error> {
-        let name = format!("{:016x}", rand::random::<u64>());
-        let attributes = MemberAttributes { member: ID_HOLDER, name, client_urls: Vec::new() };
-        self.handle
-            .propose(Caller::System, Command::MemberAttributes(attributes))
-            .await
-            .map_err(Error::store)?;
-        Ok(())
+        self.write_record(Record { id: format!("{:016x}", rand::random::<u64>()), ..Record::default() }).await
+    }
+
+    /// Does nothing if the cluster has another backup by now.
+    pub(crate) async fn change_record(
+        &self,
+        archive: &Archive,
+        change: impl FnOnce(&mut Record),
+    ) -> Result<(), Error> {
+        let Some(old) = Record::read(&self.handle).filter(|record| record.id == archive.id) else {
+            return Ok(());
+        };
+        let mut new = old.clone();
+        change(&mut new);
+        if new == old { Ok(()) } else { self.write_record(new).await }
+    }
+
+    async fn write_record(&self, record: Record) -> Result<(), Error> {
+        let command = Command::MemberAttributes(record.into_attributes());
+        self.handle.propose(Caller::System, command).await.map(drop).map_err(Error::store)
     }
 
     pub(crate) async fn files(&self) -> Result<Files, Error> {

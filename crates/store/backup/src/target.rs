@@ -12,15 +12,24 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, PutPayload};
+use tokio_util::sync::CancellationToken;
 
-use crate::{Error, s3};
+use crate::Error;
+use crate::s3::{self, Retries};
 
 #[derive(Clone)]
 pub struct Target {
     /// A folder's is absolute.
     text: String,
     /// `None` for a folder, which may come and go.
-    bucket: Option<Arc<dyn ObjectStore>>,
+    bucket: Option<Bucket>,
+}
+
+#[derive(Clone)]
+struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    /// The same with few retries.
+    hasty: Arc<dyn ObjectStore>,
 }
 
 /// A file in a listing.
@@ -43,17 +52,42 @@ impl Target {
                     return Err(wrong(&"write it as s3://BUCKET/PREFIX"));
                 }
                 let prefix = Path::parse(prefix).map_err(|error| wrong(&error))?;
-                let bucket = PrefixStore::new(s3::open(bucket, |name| std::env::var(name).ok())?, prefix);
-                return Ok(Target { text: text.to_owned(), bucket: Some(Arc::new(bucket)) });
+                let open = |retries| -> Result<Arc<dyn ObjectStore>, Error> {
+                    let store = s3::open(bucket, retries, |name| std::env::var(name).ok())?;
+                    Ok(Arc::new(PrefixStore::new(store, prefix.clone())))
+                };
+                let bucket = Bucket { store: open(Retries::Patient)?, hasty: open(Retries::Few)? };
+                return Ok(Target { text: text.to_owned(), bucket: Some(bucket) });
             }
             Some(("file", path)) => path,
             Some((scheme, _)) => {
                 return Err(wrong(&format_args!("{scheme}:// is neither s3:// nor a folder")));
             }
+            None if is_misspelt(text) => {
+                return Err(wrong(&format_args!(
+                    "{text} is neither s3://BUCKET/PREFIX nor a path on this machine. Mount a remote folder; for a \
+                     local one of that name, write ./{text}"
+                )));
+            }
             None => text,
         };
         let path = std::path::absolute(path).map_err(|error| wrong(&error))?;
         Ok(Target { text: path.display().to_string(), bucket: None })
+    }
+
+    /// For a caller that tries again by itself, and must report a failure soon.
+    pub(crate) fn hasty(&self) -> Target {
+        let hasty = |bucket: &Bucket| Bucket { store: bucket.hasty.clone(), hasty: bucket.hasty.clone() };
+        Target { text: self.text.clone(), bucket: self.bucket.as_ref().map(hasty) }
+    }
+
+    /// A bucket has every folder.
+    pub(crate) async fn has_folder(&self, folder: &str) -> Result<bool, Error> {
+        if self.bucket.is_some() {
+            return Ok(true);
+        }
+        let path = PathBuf::from(&self.text).join(folder);
+        blocking(move || path.try_exists()).await?.map_err(|error| self.failed(&error))
     }
 
     /// Makes a folder that only this account can read. A bucket needs none.
@@ -68,7 +102,6 @@ impl Target {
 
     /// The file appears whole and durable, or not at all.
     pub(crate) async fn put(&self, name: &str, bytes: Vec<Bytes>, mode: PutMode) -> Result<(), Error> {
-        self.make_private(name.split('/').next().unwrap_or_default()).await?;
         let put = self.store().await?.put_opts(&name.into(), PutPayload::from_iter(bytes), mode.into()).await;
         match put {
             Ok(_) => Ok(()),
@@ -120,7 +153,7 @@ impl Target {
 
     async fn store(&self) -> Result<Arc<dyn ObjectStore>, Error> {
         if let Some(bucket) = &self.bucket {
-            return Ok(bucket.clone());
+            return Ok(bucket.store.clone());
         }
         let path = self.text.clone();
         match blocking(move || LocalFileSystem::new_with_prefix(path)).await? {
@@ -144,9 +177,42 @@ impl fmt::Display for Target {
     }
 }
 
+/// Such as `s3:/bucket`, `user@host:/path`, `\\server\share`, or `~/backup` that no shell has expanded.
+fn is_misspelt(path: &str) -> bool {
+    let first = path.split('/').next().unwrap_or_default();
+    first.contains(':') || first.starts_with(['~', '\\'])
+}
+
+/// Runs `work` on another thread, until it ends or the returned future is dropped.
+pub(crate) async fn on_own_thread<T: Send + 'static>(
+    work: impl AsyncFnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (runtime, stop) = (tokio::runtime::Handle::current(), CancellationToken::new());
+    let _stop_on_drop = stop.clone().drop_guard();
+    let ended = blocking(move || runtime.block_on(stop.run_until_cancelled(work()))).await?;
+    ended.unwrap_or_else(|| Err(Error::store("the work was cancelled")))
+}
+
 /// Runs `work` on another thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
     tokio::task::spawn_blocking(work).await.map_err(Error::store)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_meant_to_be_elsewhere_becomes_no_folder() {
+        for text in
+            ["s3:/b/p", "s3:b", "S3://b", "keeper@host:/backups", "host:backups", "~/b", r"\\server\share"]
+        {
+            assert!(Target::parse(text).is_err(), "{text}");
+        }
+        for text in ["backup", "./s3:b", "/mnt/12:30", "file:///mnt/b"] {
+            assert!(Target::parse(text).is_ok(), "{text}");
+        }
+    }
 }

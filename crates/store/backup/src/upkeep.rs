@@ -1,210 +1,249 @@
-//! What the writer does beside segments: writes bases, merges small segments, and deletes what is too old.
+//! What the writer does beside segments: deletes what is too old, writes bases, merges small segments, and restores on
+//! trial.
 //!
-//! Invariants: a segment is deleted only if a merged file has covered it since the round before, or no base that is
-//! kept needs it. Two members that do this at once only do work twice.
+//! Invariants: deleting comes first, so a full target recovers. While the newest state cannot be restored, every member
+//! says so, and a new base is due. Two members that do this at once only do work twice.
+
+mod merge;
+mod retention;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::error;
+use tracing::{error, warn};
 
-use crate::archive::{BaseFile, READ_AHEAD, Segment, split_covered};
+use self::retention::Retention;
+use crate::archive::{BaseFile, Segment, split_covered};
 use crate::clock::now_ms;
-use crate::file::Packing;
-use crate::messages::{Body, Head};
+use crate::messages::Head;
+use crate::record::Record;
 use crate::shared::{Shared, Written};
-use crate::{Archive, Error, base};
+use crate::{Archive, Error, base, trial};
 
 const PERIOD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// If files cannot be deleted, each round lists more of them.
+const PERIOD_WITHOUT_DELETION: Duration = Duration::from_secs(600);
 const BASE_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 /// A base is also due when the segments behind the last one are larger than this, and than twice that base.
 const REPLAY_SIZE_BYTES_MAX: u64 = 1 << 30;
-/// Segments are merged by so many, and later by its square: about a minute, then about an hour.
-const FAN: u64 = 64;
-const MERGED_SIZE_BYTES_MAX: u64 = 16 << 20;
+/// Trials are as far apart as it takes to read so much on average, within these bounds.
+const TRIAL_BYTES_PER_S: u64 = 16 << 10;
+const TRIAL_PERIOD_MIN: Duration = Duration::from_secs(3600);
+const TRIAL_PERIOD_MAX: Duration = BASE_PERIOD_MAX;
+
+/// The files of the backup at the beginning of a round.
+struct Inventory {
+    chain: Vec<Segment>,
+    /// Those that merged files cover.
+    covered: Vec<Segment>,
+    manifests: Vec<BaseFile>,
+    /// Those whose manifests can be read.
+    bases: Vec<(BaseFile, Head)>,
+    parts: Vec<BaseFile>,
+}
+
+struct Upkeep<'a> {
+    shared: &'a Shared,
+    /// Files that were found damaged.
+    lost: BTreeSet<String>,
+    retention: Retention,
+    /// When a trial last failed, so that a fault that stays does not cause a base in every round.
+    trial_failed: Option<Instant>,
+}
 
 /// Returns when the writer has ended.
 pub(crate) async fn run(shared: &Shared, mut newest: watch::Receiver<Option<Written>>) {
+    let mut upkeep =
+        Upkeep { shared, lost: BTreeSet::new(), retention: Retention::default(), trial_failed: None };
     let (mut last_run, mut due) = (None, Instant::now());
-    // Files that were found damaged.
-    let mut lost = BTreeSet::new();
+
     while newest.changed().await.is_ok() {
         let Some(written) = newest.borrow_and_update().clone() else {
             shared.status.lock().upkeep_error = None;
+            *shared.deletion_error.lock() = None;
             continue;
         };
         let run = Some((written.archive.id.clone(), written.run));
-        if run != last_run || Instant::now() >= due {
-            let outcome = round(shared, &written, &mut lost).await;
-            let pause = if outcome.is_ok() { PERIOD.min(shared.settings.retention / 4) } else { RETRY_PAUSE };
-            (last_run, due) = (run, Instant::now() + pause);
-            shared.report(outcome, |status| &mut status.upkeep_error);
+        if run == last_run && Instant::now() < due {
+            continue;
         }
+
+        let outcome = upkeep.round(&written, &newest).await;
+        let period = if shared.deletion_error.lock().is_some() { PERIOD_WITHOUT_DELETION } else { PERIOD };
+        let pause = if outcome.is_ok() { period.min(shared.settings.retention / 4) } else { RETRY_PAUSE };
+        (last_run, due) = (run, Instant::now() + pause);
+        shared.report(outcome, |status| &mut status.upkeep_error);
     }
 }
 
-async fn round(shared: &Shared, written: &Written, lost: &mut BTreeSet<String>) -> Result<(), Error> {
-    let Written { archive, segment, .. } = written;
-    let (mut chain, covered) = split_covered(archive.segments(1).await?);
-    chain.retain(|file| !lost.contains(&file.file.name));
-    let mut bases = Vec::new();
-    for base in archive.bases().await? {
-        match archive.open(base.file.clone()).await {
-            Ok(opened) => bases.push((base, opened.head)),
-            Err(error) if error.is_loss() => {}
-            Err(error) => return Err(error),
+impl Upkeep<'_> {
+    async fn round(
+        &mut self,
+        written: &Written,
+        newest: &watch::Receiver<Option<Written>>,
+    ) -> Result<(), Error> {
+        let archive = &written.archive;
+        archive.check_folder().await?;
+        let mut files = Inventory::list(archive).await?;
+        self.delete_needless(archive, &mut files).await?;
+        files.chain.retain(|file| !self.lost.contains(&file.file.name));
+
+        if let Some(error) = files.find_loss(written, &self.lost) {
+            self.declare_broken(archive, &error).await?;
         }
-    }
-    let parts = archive.parts().await?;
-    if is_base_due(shared, written, bases.last(), &chain, &parts) {
-        base::write(shared, written).await?;
-    }
-    archive.target.delete(covered.into_iter().map(|file| file.file.name).collect()).await?;
-    let oldest_ms = now_ms().saturating_sub_unsigned(shared.settings.retention.as_millis() as u64);
-    if let Some((kept, _)) = bases.iter().rfind(|(_, head)| head.time_ms <= oldest_ms) {
-        // Manifests first, so that no base is left without its parts.
-        for files in [archive.bases().await?, parts] {
-            let expired = files.into_iter().filter(|file| file.segment < kept.segment);
-            archive.target.delete(expired.map(|file| file.file.name).collect()).await?;
-        }
-        let expired = chain.extract_if(.., |file| file.last < kept.segment).map(|file| file.file.name);
-        archive.target.delete(expired.collect()).await?;
-    }
-    for group in groups(&chain, *segment) {
-        match merge(archive, group).await {
-            Err(Error::Damaged { file, reason }) => {
-                error!(file, reason, "a segment of the backup is damaged");
-                lost.insert(file);
+        let is_broken = Record::read(&self.shared.handle).is_some_and(|record| record.is_broken);
+        let mut based = files.bases.last().map_or(0, |(_, head)| head.revision);
+        if is_broken || files.is_base_due(written, self.shared.settings.retention) {
+            let (base, head) = base::write(self.shared, written).await?;
+            based = head.revision;
+            if is_broken {
+                check_base(archive, &base, &head).await?;
+                self.shared.change_record(archive, |record| record.is_broken = false).await?;
             }
-            merged => merged?,
+        }
+
+        self.merge(written, &files.chain).await?;
+
+        // The newest revision, which the store is least likely to have compacted.
+        let latest = newest.borrow().as_ref().map(|latest| latest.revision.max(based));
+        match latest {
+            Some(revision) if self.is_trial_due(&files) => self.try_restore(archive, revision).await,
+            _ => Ok(()),
         }
     }
-    Ok(())
-}
 
-fn is_base_due(
-    shared: &Shared,
-    Written { archive, segment, run }: &Written,
-    newest: Option<&(BaseFile, Head)>,
-    chain: &[Segment],
-    parts: &[BaseFile],
-) -> bool {
-    let Some((base, head)) = newest.filter(|(base, _)| base.segment >= *run) else { return true };
-    let behind = &chain[chain.partition_point(|file| file.last <= base.segment)..];
-    let mut reached = base.segment;
-    for file in behind {
-        reached = if file.first <= reached + 1 { file.last } else { reached };
-    }
-    let hole = (reached < *segment).then(|| archive.missing(reached + 1, 0));
-    if let Some(error) =
-        hole.or_else(|| archive.parts_of(base, head, parts).into_iter().find_map(Result::err))
-    {
-        error!(%error, "the newest state of the backup cannot be restored; writing a new base");
-        return true;
-    }
-    let period = BASE_PERIOD_MAX.min(shared.settings.retention / 4);
-    let size_bytes: u64 = behind.iter().map(|file| file.size_bytes).sum();
-    size_bytes > REPLAY_SIZE_BYTES_MAX.max(2 * head.size_bytes)
-        || size_bytes > 0 && now_ms() - head.time_ms > period.as_millis() as i64
-}
-
-/// Neighbours in the same block that fit into one file. The newest segments stay as they are.
-fn groups(chain: &[Segment], newest: u64) -> Vec<&[Segment]> {
-    let settled = newest.saturating_sub(FAN);
-    let block = |file: &Segment| {
-        let is_over = |size: &u64| file.first.div_ceil(*size) * size <= settled;
-        let size = [FAN * FAN, FAN].into_iter().find(is_over)?;
-        // Large files are few for their size, and compressing them would take the store's processor.
-        (file.file.size_bytes <= MERGED_SIZE_BYTES_MAX / 4).then(|| (size, file.first.div_ceil(size)))
-    };
-    let mut size_bytes = 0;
-    let together = |one: &Segment, next: &Segment| {
-        size_bytes += one.size_bytes;
-        let fits = size_bytes + next.size_bytes <= MERGED_SIZE_BYTES_MAX;
-        let joins = fits && one.last + 1 == next.first && block(one).is_some() && block(one) == block(next);
-        size_bytes *= u64::from(joins);
-        joins
-    };
-    chain.chunk_by(together).filter(|group| group.len() > 1).collect()
-}
-
-/// Makes one file for each run in the group.
-async fn merge(archive: &Archive, group: &[Segment]) -> Result<(), Error> {
-    let opening: Vec<_> = group.iter().map(|file| archive.open(file.file.clone())).collect();
-    let mut opening = stream::iter(opening).buffered(READ_AHEAD);
-    let mut files = Vec::new();
-    for file in group {
-        files.extend(opening.next().await.transpose()?.map(|opened| (file, opened)));
-    }
-    for run in files.chunk_by(|(_, one), (_, next)| one.head.run == next.head.run) {
-        let [(first, beginning), .., (last, end)] = run else { continue };
-        let mut merged = Body::default();
-        for (_, opened) in run {
-            let Body { changes, moments, leases, states } = opened.body().await?;
-            merged.changes.extend(changes);
-            merged.moments.extend(moments);
-            merged.leases.extend(leases);
-            merged.states.extend(states);
+    /// A refused deletion is no failure of the backup: the credentials may lack that right on purpose.
+    async fn delete_needless(&mut self, archive: &Archive, files: &mut Inventory) -> Result<(), Error> {
+        let needless = self.retention.needless(self.shared, archive, files, &mut self.lost).await?;
+        if needless.iter().all(Vec::is_empty) {
+            return Ok(());
         }
-        let name =
-            archive.merged_name(first.first, last.last, run.iter().map(|(file, _)| file.size_bytes).sum());
-        archive
-            .write(name, Head { after: beginning.head.after, ..end.head }, merged, Packing::Compressed)
-            .await?;
-    }
-    Ok(())
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::target::Listed;
-
-    #[tokio::test]
-    async fn a_merged_file_has_the_changes_of_its_segments_and_ends_at_a_gap() {
-        let folder = tempfile::tempdir().unwrap();
-        let target = crate::Target::parse(folder.path().to_str().unwrap()).unwrap();
-        let archive = Archive { target, key: None, id: "a".to_owned() };
-        for number in 1..=5 {
-            let revision = number as i64 * 10;
-            let head = Head {
-                after: revision - 10,
-                revision,
-                run: if number < 4 { 1 } else { 4 },
-                ..Head::default()
-            };
-            let body =
-                Body { changes: vec![crate::Change { revision, ..Default::default() }], ..Body::default() };
-            archive.write(archive.segment_name(number), head, body, Packing::Plain).await.unwrap();
-        }
-        merge(&archive, &archive.chain().await.unwrap()).await.unwrap();
-        let mut merged = Vec::new();
-        for Segment { file, first, last, .. } in archive.chain().await.unwrap() {
-            let (head, body) = archive.read(file).await.unwrap();
-            let revisions: Vec<i64> = body.changes.iter().map(|change| change.revision).collect();
-            merged.push((first..=last, head.after..head.revision, revisions));
-        }
-        assert_eq!(merged, [(1..=3, 0..30, vec![10, 20, 30]), (4..=5, 30..50, vec![40, 50])]);
-    }
-
-    #[test]
-    fn old_neighbours_are_merged_by_blocks_up_to_a_size() {
-        let spans = |numbers: &mut dyn Iterator<Item = u64>, size_bytes, newest| {
-            let file = Listed { name: String::new(), size_bytes };
-            let chain: Vec<_> =
-                numbers.map(|n| Segment { file: file.clone(), first: n, last: n, size_bytes }).collect();
-            let span = |group: &&[Segment]| (group[0].first, group[group.len() - 1].last);
-            groups(&chain, newest).iter().map(span).collect::<Vec<_>>()
+        let deleting = async {
+            for names in needless {
+                archive.target.delete(names).await?;
+            }
+            Ok::<(), Error>(())
         };
-        assert_eq!(spans(&mut (1..=127), 9, 127), []);
-        assert_eq!(spans(&mut (1..=200), 9, 200), [(1, 64), (65, 128)]);
-        assert_eq!(spans(&mut (1..=128).filter(|n| *n != 9), 9, 128), [(1, 8), (10, 64)]);
-        assert_eq!(spans(&mut (1..=128), 400 << 10, 128), [(1, 40), (41, 64)]);
-        assert_eq!(spans(&mut (1..=128), 5 << 20, 128), []);
-        assert_eq!(spans(&mut (1..=4230), 9, 4230), [(1, 4096), (4097, 4160)]);
+        let error = deleting.await.err().map(|error| error.to_string());
+        let earlier = std::mem::replace(&mut *self.shared.deletion_error.lock(), error.clone());
+        match error {
+            None => self.retention.forget(),
+            Some(error) if earlier.is_none() => warn!(error, "old files of the backup cannot be deleted"),
+            Some(_) => {}
+        }
+
+        *files = Inventory::list(archive).await?;
+        Ok(())
     }
+
+    async fn merge(&mut self, written: &Written, chain: &[Segment]) -> Result<(), Error> {
+        for group in merge::groups(chain, written.segment) {
+            match merge::merge(&written.archive, group).await {
+                Err(Error::Damaged { file, reason }) => {
+                    self.lost.insert(file.clone());
+                    return Err(Error::Damaged { file, reason });
+                }
+                merged => merged?,
+            }
+        }
+        Ok(())
+    }
+
+    fn is_trial_due(&self, files: &Inventory) -> bool {
+        let period = Duration::from_secs(files.restore_size_bytes() / TRIAL_BYTES_PER_S);
+        let period = period.clamp(TRIAL_PERIOD_MIN.min(self.shared.settings.retention / 4), TRIAL_PERIOD_MAX);
+
+        let verified_ms = Record::read(&self.shared.handle).map_or(0, |record| record.verified_ms);
+        let is_stale = u128::from(now_ms().abs_diff(verified_ms)) >= period.as_millis();
+        is_stale && self.trial_failed.is_none_or(|failed| failed.elapsed() >= period)
+    }
+
+    async fn try_restore(&mut self, archive: &Archive, revision: i64) -> Result<(), Error> {
+        match trial::run(&self.shared.handle, archive, revision).await {
+            Ok(true) => self.shared.change_record(archive, |record| record.verified_ms = now_ms()).await,
+            Ok(false) => Ok(()),
+            Err(error) if error.is_loss() || matches!(error, Error::Gap { .. }) => {
+                // A share that is gone has lost nothing.
+                archive.check_folder().await?;
+                self.trial_failed = Some(Instant::now());
+                self.declare_broken(archive, &error).await?;
+                Err(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn declare_broken(&self, archive: &Archive, error: &Error) -> Result<(), Error> {
+        error!(%error, "the newest state of the backup cannot be restored; writing a new base");
+        self.shared.change_record(archive, |record| record.is_broken = true).await
+    }
+}
+
+impl Inventory {
+    async fn list(archive: &Archive) -> Result<Inventory, Error> {
+        let (chain, covered) = split_covered(archive.segments(1).await?);
+        let (bases, _) = archive.open_bases().await?;
+        Ok(Inventory {
+            chain,
+            covered,
+            manifests: archive.bases().await?,
+            bases,
+            parts: archive.parts().await?,
+        })
+    }
+
+    /// The newest base, unless the run began after it.
+    fn base_of_run(&self, written: &Written) -> Option<&(BaseFile, Head)> {
+        self.bases.last().filter(|(base, _)| base.segment >= written.run)
+    }
+
+    fn behind_newest_base(&self) -> &[Segment] {
+        let segment = self.bases.last().map_or(0, |(base, _)| base.segment);
+        &self.chain[self.chain.partition_point(|file| file.last <= segment)..]
+    }
+
+    /// A file that the newest state needs, as far as the listing shows it.
+    fn find_loss(&self, written: &Written, lost: &BTreeSet<String>) -> Option<Error> {
+        let (base, head) = self.base_of_run(written)?;
+        if lost.contains(&base.file.name) {
+            return Some(Error::Damaged { file: base.file.name.clone(), reason: "it lacks a whole part" });
+        }
+
+        let mut reached = base.segment;
+        for file in self.behind_newest_base() {
+            reached = if file.first <= reached + 1 { file.last } else { reached };
+        }
+        if reached < written.segment {
+            return Some(written.archive.missing(reached + 1, 0));
+        }
+        written.archive.parts_of(base, head, &self.parts).into_iter().find_map(Result::err)
+    }
+
+    fn is_base_due(&self, written: &Written, retention: Duration) -> bool {
+        let Some((_, head)) = self.base_of_run(written) else { return true };
+        let size_bytes: u64 = self.behind_newest_base().iter().map(|file| file.size_bytes).sum();
+        let is_old =
+            u128::from(now_ms().abs_diff(head.time_ms)) > BASE_PERIOD_MAX.min(retention / 4).as_millis();
+        size_bytes > REPLAY_SIZE_BYTES_MAX.max(2 * head.size_bytes) || size_bytes > 0 && is_old
+    }
+
+    /// What a restore of the newest state reads.
+    fn restore_size_bytes(&self) -> u64 {
+        let newest = self.bases.last().map(|(base, _)| &base.base);
+        let parts = self.parts.iter().filter(|part| Some(&part.base) == newest).map(|part| &part.file);
+        parts.chain(self.behind_newest_base().iter().map(|file| &file.file)).map(|file| file.size_bytes).sum()
+    }
+}
+
+/// Reads every byte of a base.
+async fn check_base(archive: &Archive, base: &BaseFile, head: &Head) -> Result<(), Error> {
+    archive.check_whole(base.file.clone()).await?;
+    for part in archive.parts_of(base, head, &archive.parts().await?) {
+        archive.check_whole(part?).await?;
+    }
+    Ok(())
 }

@@ -6,6 +6,8 @@
 //! - A segment has only committed changes, so it does not matter who wrote it, or whether that member is cut off.
 //! - A member continues only a chain that ends in its own past. Otherwise the cluster gets a new backup.
 //! - A segment begins where the one before ends, or it begins a new run, which is logged as a gap.
+//! - The last segment is read back before the next one is written, and every few seconds, so a target that was
+//!   exchanged is noticed before the status claims anything about it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +15,28 @@ use std::time::Duration;
 use mvcc::{EventBatch, EventsBound, EventsError, KeyRange, Row, Saved, Store};
 use prost::Message as _;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-use crate::clock::now_ms;
+use crate::clock::{BARRIER_TIME_MAX, is_current, now_ms};
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
+use crate::record::Record;
 use crate::shared::{Shared, Written};
+use crate::spans::Timing;
+use crate::target::Listed;
 use crate::{Archive, Change, Error, Files, Moment};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Between two segments, changes are collected this often, while they are still in the member's memory.
 const COLLECT_PAUSE: Duration = Duration::from_millis(50);
-const BARRIER_TIME_MAX: Duration = Duration::from_millis(900);
+/// Members that stop together may have no leader.
+const LAST_BARRIER_TIME_MAX: Duration = Duration::from_millis(200);
+const READ_BACK_PERIOD: Duration = Duration::from_secs(5);
+/// Without changes, empty segments show until when nothing has happened. Their distance doubles within these bounds.
+const IDLE_PERIOD_MIN: Duration = Duration::from_secs(5);
+const IDLE_PERIOD_MAX: Duration = Duration::from_secs(60);
 /// Between one and two periods.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(1500);
 /// A writer that has written nothing for so long may have ended before its base was complete.
@@ -56,6 +66,7 @@ struct Tail {
     segment: u64,
     /// `None` if there is none, or it is damaged.
     head: Option<Head>,
+    file: Option<Listed>,
     collected: Body,
     collected_size_bytes: usize,
     collected_upto: i64,
@@ -68,6 +79,10 @@ struct Writer<'a> {
     tail: Tail,
     /// When the tail was last known to be right.
     tail_seen: Option<Instant>,
+    read_back: Instant,
+    /// When this member last wrote a segment, and the pause until an empty one.
+    appended: Instant,
+    idle_period: Duration,
     is_writer: bool,
     /// Since when a member that stands by has had something that it has not seen in the backup.
     unconfirmed: Option<(Instant, Sample)>,
@@ -85,6 +100,9 @@ pub(crate) async fn run(shared: &Shared, written: watch::Sender<Option<Written>>
         archive: None,
         tail: Tail::default(),
         tail_seen: None,
+        read_back: Instant::now(),
+        appended: Instant::now(),
+        idle_period: IDLE_PERIOD_MIN,
         is_writer: false,
         unconfirmed: None,
         based: 0,
@@ -133,9 +151,10 @@ impl Sample {
 impl Writer<'_> {
     async fn round(&mut self, is_last: bool) -> Result<(), Error> {
         let Shared { handle, settings, .. } = self.shared;
-        let mut sample = self.sample(!is_last).await;
+        let patience = Some(if is_last { LAST_BARRIER_TIME_MAX } else { BARRIER_TIME_MAX });
+        let mut sample = self.sample(patience).await;
         if settings.archive(handle).is_none() {
-            if !sample.is_current || (!handle.status().is_leader && !self.has_waited(sample)) {
+            if is_last || !sample.is_current || (!handle.status().is_leader && !self.has_waited(sample)) {
                 return Ok(());
             }
             self.shared.choose_id().await?;
@@ -144,17 +163,19 @@ impl Writer<'_> {
                 return Ok(());
             }
         }
-        let Some(archive) = settings.archive(handle) else { return Ok(()) };
-        if self.archive.as_ref().is_none_or(|known| known.id != archive.id) {
-            archive.check_exclusive().await?;
-            archive.check_encryption().await?;
-            (self.tail, self.tail_seen, self.unconfirmed, self.based) = (Tail::default(), None, None, 0);
-            self.archive = Some(archive.clone());
-            if !self.read_tail(&archive).await? {
-                return Ok(());
-            }
-            self.is_writer = handle.status().is_leader;
+        let Some(patient) = settings.archive(handle) else { return Ok(()) };
+        let archive = Archive { target: patient.target.hasty(), ..patient.clone() };
+        if self.archive.as_ref().is_none_or(|known| known.id != archive.id) && !self.begin(&archive).await? {
+            return Ok(());
         }
+
+        let is_idle_due =
+            self.is_writer && sample.is_current && (is_last || self.appended.elapsed() >= self.idle_period);
+        let will_append = is_idle_due || self.is_writer && !self.has(sample);
+        if will_append || self.read_back.elapsed() >= READ_BACK_PERIOD {
+            self.read_back(&archive).await?;
+        }
+
         let is_due = !self.is_writer && !self.has(sample) && (is_last || self.has_waited(sample));
         let is_stale = self.tail_seen.is_none_or(|seen| seen.elapsed() > TAIL_AGE_MAX);
         if (is_due || is_stale) && !self.read_tail(&archive).await? {
@@ -174,19 +195,21 @@ impl Writer<'_> {
         if self.is_writer {
             // The target may have been slow.
             if now_ms() - sample.moment.time_ms > PERIOD.as_millis() as i64 {
-                sample = self.sample(!is_last).await;
+                sample = self.sample(patience).await;
             }
-            match self.append(&archive, sample).await {
-                Err(Error::Exists(_)) => (self.is_writer, self.tail_seen) = (false, None),
-                appended => appended?,
+            let appended = self.append(&archive, sample, is_idle_due).await;
+            if matches!(appended, Err(Error::Exists(_))) {
+                (self.is_writer, self.tail_seen) = (false, None);
+            } else {
+                // Also after a failure: a full target needs the upkeep.
+                self.announce(patient.clone());
+                appended?;
             }
         }
-        let head = self.tail.head.filter(|_| self.is_writer);
-        self.written.send_replace(head.map(|head| Written {
-            archive,
-            segment: self.tail.segment,
-            run: head.run,
-        }));
+        if !self.is_writer {
+            self.announce(patient);
+        }
+
         self.confirm(sample);
         match self.has(sample) {
             true => self.unconfirmed = None,
@@ -195,16 +218,71 @@ impl Writer<'_> {
         Ok(())
     }
 
-    async fn sample(&mut self, asks_leader: bool) -> Sample {
-        let handle = &self.shared.handle;
-        let is_current =
-            asks_leader && matches!(timeout(BARRIER_TIME_MAX, handle.read_barrier()).await, Ok(Ok(())));
+    /// Takes up a backup. False if its chain is not this cluster's.
+    async fn begin(&mut self, archive: &Archive) -> Result<bool, Error> {
+        let target = archive.target.to_string();
+        let is_new_here =
+            Record::read(&self.shared.handle).is_none_or(|record| !record.targets.contains(&target));
+        // Later starts write no probe, which a full target would refuse.
+        if is_new_here {
+            archive.target.make_private(&archive.id).await?;
+            archive.check_exclusive().await?;
+        }
+        archive.check_encryption().await?;
+        if is_new_here {
+            let add = |record: &mut Record| {
+                record.targets.insert(0, target);
+                record.verified_ms = 0;
+            };
+            self.shared.change_record(archive, add).await?;
+        }
+
+        (self.tail, self.tail_seen, self.unconfirmed, self.based) = (Tail::default(), None, None, 0);
+        self.archive = Some(archive.clone());
+        let is_own = self.read_tail(archive).await?;
+        self.is_writer = is_own && self.shared.handle.status().is_leader;
+        Ok(is_own)
+    }
+
+    /// Has the end of the chain read again if the last segment is not what it was.
+    async fn read_back(&mut self, archive: &Archive) -> Result<(), Error> {
+        archive.check_folder().await?;
+        if let Some(file) = self.tail.file.clone()
+            && read_head(archive, file).await? != self.tail.head
+        {
+            (self.tail_seen, self.based) = (None, 0);
+        }
+        self.read_back = Instant::now();
+        Ok(())
+    }
+
+    /// Tells the upkeep whether this member is the writer, and what it has written.
+    fn announce(&self, archive: Archive) {
+        let head = self.tail.head.filter(|_| self.is_writer);
+        let segment = self.tail.segment;
+        self.written.send_replace(head.map(|head| Written {
+            archive,
+            segment,
+            run: head.run,
+            revision: head.revision,
+        }));
+    }
+
+    /// Without `patience` the leader is not asked.
+    async fn sample(&mut self, patience: Option<Duration>) -> Sample {
+        let Shared { handle, clock, .. } = self.shared;
+        let is_current = match patience {
+            Some(patience) => is_current(handle, patience).await,
+            None => false,
+        };
         handle.read(|store, _| {
             let auth_stamp = store.auth_revision() * 2 + u64::from(store.auth_enabled());
             if self.auth.0 != auth_stamp || self.auth.1.is_empty() {
                 self.auth = (auth_stamp, auth_rows(store));
             }
-            let moment = Moment { revision: store.revision(), time_ms: now_ms() };
+            let revision = store.revision();
+            let moment =
+                if is_current { clock.confirm(revision) } else { Moment { revision, time_ms: now_ms() } };
             Sample { moment, compacted: store.compact_revision(), auth_stamp, is_current }
         })
     }
@@ -233,7 +311,7 @@ impl Writer<'_> {
 
     /// False if the chain is not this cluster's, which has another id then.
     async fn read_tail(&mut self, archive: &Archive) -> Result<bool, Error> {
-        archive.target.make_private(&archive.id).await?;
+        archive.check_folder().await?;
         let known = self.tail.segment.max(1);
         let mut files = archive.segments(known).await?;
         if files.is_empty() && known > 1 {
@@ -241,15 +319,12 @@ impl Writer<'_> {
         }
         let last = files.into_iter().max_by_key(|file| file.last);
         let segment = last.as_ref().map_or(0, |file| file.last);
-        if segment != self.tail.segment {
-            let head = match last {
-                None => None,
-                Some(last) => match archive.open(last.file).await {
-                    Ok(opened) => Some(opened.head),
-                    Err(Error::Damaged { .. }) => None,
-                    Err(error) => return Err(error),
-                },
-            };
+        let file = last.map(|last| last.file);
+        let head = match file.clone() {
+            Some(file) => read_head(archive, file).await?,
+            None => None,
+        };
+        if (segment, head) != (self.tail.segment, self.tail.head) {
             if let Some(head) = &head
                 && !self.is_own(head).await?
             {
@@ -265,7 +340,7 @@ impl Writer<'_> {
                 return Ok(false);
             }
             let collected_upto = head.map_or(0, |head| head.revision);
-            self.tail = Tail { segment, head, collected_upto, ..Tail::default() };
+            self.tail = Tail { segment, head, file, collected_upto, ..Tail::default() };
             (self.is_writer, self.based) = (false, if segment < known { 0 } else { self.based });
         }
         self.tail_seen = Some(Instant::now());
@@ -274,13 +349,11 @@ impl Writer<'_> {
 
     /// A copy of a data directory, or a member that has forced a new cluster, has the id but may have another past.
     async fn is_own(&mut self, head: &Head) -> Result<bool, Error> {
-        if self.sample(false).await.is_behind(head) {
-            let caught_up = timeout(BARRIER_TIME_MAX, self.shared.handle.read_barrier()).await;
-            caught_up
-                .ok()
-                .and_then(Result::ok)
-                .ok_or_else(|| Error::store("this member cannot reach a leader"))?;
-            if self.sample(false).await.is_behind(head) {
+        if self.sample(None).await.is_behind(head) {
+            if !is_current(&self.shared.handle, BARRIER_TIME_MAX).await {
+                return Err(Error::store("this member cannot reach a leader"));
+            }
+            if self.sample(None).await.is_behind(head) {
                 return Ok(false);
             }
         }
@@ -325,15 +398,18 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes segments until the backup has the sample.
-    async fn append(&mut self, archive: &Archive, sample: Sample) -> Result<(), Error> {
+    /// Writes segments until the backup has the sample; if `is_idle_due`, at least one.
+    async fn append(
+        &mut self,
+        archive: &Archive,
+        sample: Sample,
+        mut is_idle_due: bool,
+    ) -> Result<(), Error> {
         let files = self.shared.files().await?;
         let files_checksum =
             crc32c::crc32c(&State { files: files.clone(), ..State::default() }.encode_to_vec());
-        let is_done = |head: Head| {
-            sample.is_behind(&head) || sample.is_in(&head) && head.files_checksum == files_checksum
-        };
-        while !self.tail.head.is_some_and(is_done) {
+        let has_all = |head: Head| sample.is_in(&head) && head.files_checksum == files_checksum;
+        while !self.tail.head.is_some_and(|head| sample.is_behind(&head) || has_all(head) && !is_idle_due) {
             if self.tail.head.is_some() {
                 self.collect(sample.moment.revision).await?;
             }
@@ -367,11 +443,13 @@ impl Writer<'_> {
                     ..head
                 };
             }
-            // The clock of the last writer may be ahead.
-            head.time_ms = time_ms.max(self.tail.head.map_or(0, |last| last.time_ms));
+            head.time_ms = time_ms;
             head.checksum = self.checksum(head.revision).await?;
             body.moments.push(head.moment());
-            archive.write(archive.segment_name(segment), head, body, Packing::Plain).await?;
+            let timing = Timing::new(self.shared.clock.spans(head.after, head.revision));
+            let file =
+                archive.write(archive.segment_name(segment), head, timing, body, Packing::Plain).await?;
+
             if continued.is_none() && segment > 1 {
                 let from = self.tail.head.map(|last| last.revision);
                 error!(
@@ -380,10 +458,30 @@ impl Writer<'_> {
                     "the backup has a gap: changes were compacted or a segment is damaged"
                 );
             }
-            self.tail = Tail { segment, head: Some(head), collected_upto: head.revision, ..Tail::default() };
-            self.tail_seen = Some(Instant::now());
+            let was_empty = self.tail.head.is_some_and(has_all);
+            self.idle_period =
+                if was_empty { IDLE_PERIOD_MAX.min(2 * self.idle_period) } else { IDLE_PERIOD_MIN };
+            self.tail = Tail {
+                segment,
+                head: Some(head),
+                file: Some(file),
+                collected_upto: head.revision,
+                ..Tail::default()
+            };
+            self.appended = Instant::now();
+            self.tail_seen = Some(self.appended);
+            is_idle_due = false;
         }
         Ok(())
+    }
+}
+
+/// `None` if the file is lost.
+async fn read_head(archive: &Archive, file: Listed) -> Result<Option<Head>, Error> {
+    match archive.open(file).await {
+        Ok(opened) => Ok(Some(opened.head)),
+        Err(error) if error.is_loss() => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

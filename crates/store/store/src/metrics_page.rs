@@ -67,6 +67,11 @@ fn backup(page: &mut Page, internals: &Internals) {
         "When the last gap in the backup ended; 0 if there was none.",
         status.gap_ms / 1000,
     );
+    page.gauge(
+        "binnacle_backup_last_verified_timestamp_seconds",
+        "When a trial restore last matched the store; 0 if none has.",
+        internals.context.past.backup_assurance().verified_ms / 1000,
+    );
 }
 
 fn server(page: &mut Page, internals: &Internals) {

@@ -39,6 +39,11 @@ impl Past {
         self.backup.as_ref().map(|backup| backup.status())
     }
 
+    #[doc(hidden)]
+    pub fn backup_assurance(&self) -> backup::Assurance {
+        self.backup.as_ref().map(|backup| backup.assurance()).unwrap_or_default()
+    }
+
     pub(crate) async fn finish_backup(&self) {
         if let Some(backup) = &self.backup {
             backup.finish().await;
@@ -79,8 +84,8 @@ pub(crate) fn backup_settings(flags: &Flags) -> Result<Option<Settings>, ConfigE
 
 /// Parses the value of `--backup-retention`.
 pub fn retention(text: &str) -> Result<std::time::Duration, &'static str> {
-    let parsed = duration::parse(text).ok().filter(|retention| retention.as_secs() >= 1);
-    parsed.ok_or("it must be a duration of a second or more, such as 168h")
+    let parsed = duration::parse_with_days(text).ok().filter(|retention| retention.as_secs() >= 1);
+    parsed.ok_or("it must be a duration of a second or more, such as 36h or 30d")
 }
 
 fn invalid(name: &'static str, value: &str, reason: &dyn std::fmt::Display) -> ConfigError {
@@ -100,6 +105,8 @@ mod tests {
             backup_settings(&flags).map(|settings| settings.is_some()).map_err(|error| error.to_string())
         };
         assert_eq!((backs_up("--backup-to=folder"), backs_up("--backup-to=off")), (Ok(true), Ok(false)));
+        assert_eq!(retention("1d12h"), retention("36h"));
+        assert!(retention("30d").is_ok() && retention("d").is_err());
         assert!(backs_up("--backup-key-file=key").unwrap_err().ends_with("it needs --backup-to"));
     }
 }

@@ -1,6 +1,7 @@
 //! What lies around a member: its disk, clock, certificates, network, backup, and its way to webhooks.
 
-use machines::service::health::Report;
+use apimachinery::time::human_duration;
+use machines::service::health::{Backup, Report};
 use pki::rotation::{Key, Phase};
 
 use super::Answer;
@@ -10,6 +11,8 @@ const SYNC_MS_MAX: u64 = 100;
 const FREE_BYTES_MIN: u64 = 1 << 30;
 const SKEW_MS_MAX: i64 = 1000;
 const BACKUP_AGE_S_MAX: u64 = 30;
+/// Twice the longest time between two trial restores.
+const TRIAL_AGE_S_MAX: u64 = 2 * 24 * 3600;
 /// A member renews its certificates 30 days before their end. Nothing renews a CA.
 const LEAF_DAYS_MIN: i64 = 29;
 const CA_DAYS_MIN: i64 = 365;
@@ -109,7 +112,28 @@ fn of_backup(name: &str, report: &Report) -> Finding {
         None if backup.age_s > BACKUP_AGE_S_MAX => {
             Problem(age, "check that the target is fast enough, and that the member has a leader".to_owned())
         }
-        None => Fine(age),
+        None if backup.revision == 0 => Warning(age, "ask again in a moment".to_owned()),
+        None => of_current_backup(age, backup),
+    }
+}
+
+fn of_current_backup(age: String, backup: &Backup) -> Finding {
+    let trial = match backup.verified_age_s {
+        Some(age_s) => format!("a trial restore matched the store {} ago", human_duration(age_s as i64)),
+        None => "no trial restore has matched the store yet".to_owned(),
+    };
+    let what = format!("{age}; {trial}");
+
+    match &backup.deletion_error {
+        Some(error) => Warning(
+            format!("{what}; old files cannot be deleted: {error}"),
+            "allow it, or let a lifecycle rule delete files that are two days older than the retention"
+                .to_owned(),
+        ),
+        None if backup.verified_age_s.is_none_or(|age_s| age_s > TRIAL_AGE_S_MAX) => {
+            Warning(what, "ask again in a minute, or verify the target".to_owned())
+        }
+        None => Fine(what),
     }
 }
 

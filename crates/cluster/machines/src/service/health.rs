@@ -66,17 +66,25 @@ pub struct Backup {
     /// When the last gap ended.
     pub gap: Option<String>,
     pub error: Option<String>,
+    /// Of the last trial restore that matched the store.
+    pub verified_age_s: Option<u64>,
+    pub deletion_error: Option<String>,
 }
 
-impl From<backup::Status> for Backup {
-    fn from(status: backup::Status) -> Backup {
+impl Backup {
+    /// `None` if the member has no target.
+    pub fn of(past: &store::past::Past) -> Option<Backup> {
+        let (status, assurance) = (past.backup_status()?, past.backup_assurance());
+        let verified_age_ms = jiff::Timestamp::now().as_millisecond().abs_diff(assurance.verified_ms);
         let gap = backup::Moment { revision: 0, time_ms: status.gap_ms }.time();
-        Backup {
+        Some(Backup {
             age_s: status.age().as_secs(),
             revision: status.revision,
             gap,
             error: status.error.or(status.upkeep_error),
-        }
+            verified_age_s: (assurance.verified_ms != 0).then_some(verified_age_ms / 1000),
+            deletion_error: assurance.deletion_error,
+        })
     }
 }
 
@@ -110,7 +118,7 @@ pub async fn report(member: &super::Service, client: &Client, server: &ApiServer
         free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         sync_ms: synced.as_ref().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX)),
         disk_error: synced.err().map(|error| error.to_string()),
-        backup: member.roster.past.backup_status().map(Backup::from),
+        backup: Backup::of(&member.roster.past),
         certificates: certificates(&member.setup.name, pki.dir()),
         rotations,
         webhooks: webhooks.ok().and_then(Result::ok),

@@ -2,20 +2,21 @@
 //!
 //! Invariants: a change may arrive twice, from the store and from the backup; it counts once. An answer that grows too
 //! large gives up its last keys, and is complete for those before them.
-//! Not here: where the changes come from (history.rs).
+//! Not here: where the changes come from (reader.rs).
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mvcc::KeyRange;
 
+use super::reader::Collector;
 use super::{Answer, Query};
 use crate::{Change, Error, Moment};
 
-const SIZE_BYTES_MAX: usize = 64 << 20;
+pub(super) const SIZE_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Search {
-    pub range: KeyRange,
+    range: KeyRange,
     limit: usize,
     only_deleted: bool,
     /// Deletions before it do not count. Without one, the newest deletion sets it.
@@ -63,25 +64,59 @@ impl Search {
         }
     }
 
-    pub(super) fn wants(&self, key: &[u8]) -> bool {
+    fn make_room(&mut self) -> Result<(), Error> {
+        while self.size_bytes > self.size_bytes_max && self.found.len() > 1 {
+            // Another part of the range might have a newer deletion.
+            self.since.ok_or(Error::TooLarge(SIZE_BYTES_MAX >> 20))?;
+            let Some((key, Versions { changes, is_open })) = self.found.pop_last() else { break };
+            self.open -= usize::from(is_open);
+            self.size_bytes -=
+                size_of::<Versions>() + key.len() + changes.iter().map(Change::size_bytes).sum::<usize>();
+            self.range = KeyRange::Span { start: self.range.start().clone(), end: key.clone() };
+            self.rest = Some(key);
+        }
+        if self.size_bytes > self.size_bytes_max {
+            self.found.values_mut().for_each(|only| only.is_open = false);
+            self.is_cut |= std::mem::take(&mut self.open) > 0;
+        }
+        Ok(())
+    }
+
+    pub(super) fn into_answer(self, query: &Query, mut limits: Vec<String>) -> Answer {
+        limits.extend(
+            self.is_cut.then(|| format!("Only the newest {} MiB of changes are read.", SIZE_BYTES_MAX >> 20)),
+        );
+        Answer {
+            changes: self.found.into_values().flat_map(|versions| versions.changes).collect(),
+            limits,
+            rest: self.rest.map(|from| Query { from, since: self.since, ..query.clone() }),
+        }
+    }
+}
+
+impl Collector for Search {
+    fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
+    fn wants(&self, key: &[u8]) -> bool {
         self.range.contains(key)
             && self.found.get(key).map_or(self.takes_new_keys, |versions| versions.is_open)
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    fn is_done(&self) -> bool {
         let is_only_key = matches!(self.range, KeyRange::Key(_)) && !self.found.is_empty();
         self.range.is_empty() || self.open == 0 && (!self.takes_new_keys || is_only_key)
     }
 
-    /// Says that all changes after this moment have arrived.
-    pub(super) fn reached(&mut self, moment: Moment) {
+    fn reached(&mut self, moment: Moment) {
         let is_before = |since: Moment| {
             moment.revision < since.revision || moment.time_ms != 0 && moment.time_ms < since.time_ms
         };
         self.takes_new_keys &= !self.since.is_some_and(is_before);
     }
 
-    pub(super) fn add(&mut self, change: &Change) -> Result<(), Error> {
+    fn add(&mut self, change: &Change) -> Result<(), Error> {
         if !self.wants(&change.key) {
             return Ok(());
         }
@@ -111,35 +146,6 @@ impl Search {
             self.size_bytes += change.size_bytes();
         }
         self.make_room()
-    }
-
-    fn make_room(&mut self) -> Result<(), Error> {
-        while self.size_bytes > self.size_bytes_max && self.found.len() > 1 {
-            // Another part of the range might have a newer deletion.
-            self.since.ok_or(Error::TooLarge(SIZE_BYTES_MAX >> 20))?;
-            let Some((key, Versions { changes, is_open })) = self.found.pop_last() else { break };
-            self.open -= usize::from(is_open);
-            self.size_bytes -=
-                size_of::<Versions>() + key.len() + changes.iter().map(Change::size_bytes).sum::<usize>();
-            self.range = KeyRange::Span { start: self.range.start().clone(), end: key.clone() };
-            self.rest = Some(key);
-        }
-        if self.size_bytes > self.size_bytes_max {
-            self.found.values_mut().for_each(|only| only.is_open = false);
-            self.is_cut |= std::mem::take(&mut self.open) > 0;
-        }
-        Ok(())
-    }
-
-    pub(super) fn into_answer(self, query: &Query, mut limits: Vec<String>) -> Answer {
-        limits.extend(
-            self.is_cut.then(|| format!("Only the newest {} MiB of changes are read.", SIZE_BYTES_MAX >> 20)),
-        );
-        Answer {
-            changes: self.found.into_values().flat_map(|versions| versions.changes).collect(),
-            limits,
-            rest: self.rest.map(|from| Query { from, since: self.since, ..query.clone() }),
-        }
     }
 }
 

@@ -50,7 +50,7 @@ rows! {
     // The continuous backup, which etcd lacks.
     Value Honoured "backup-to" "" "Folder or s3://BUCKET/PREFIX to which every change is copied within seconds.";
     Value Honoured "backup-key-file" "" "File with a secret of 32 bytes or more that encrypts the backup.";
-    Value Honoured "backup-retention" "168h" "How far back the backup can restore.";
+    Value Honoured "backup-retention" "168h" "How far back the backup can restore, such as 36h or 30d.";
 
     // The cluster.
     Value Honoured "initial-advertise-peer-urls" "http://localhost:2380" "This member's peer URLs as others see them.";
