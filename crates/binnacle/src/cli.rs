@@ -77,8 +77,10 @@ pub(crate) enum Command {
     Backup(past::Backup),
     /// Show each change of an object or a key, with its time and who made it
     History(past::History),
-    /// Bring back a deleted object with its dependents, a whole namespace, or keys
+    /// Bring back a deleted object with its dependents, a namespace, a Helm release, a CRD with its objects, or keys
     Undelete(past::Undelete),
+    /// Return objects, a namespace or a Helm release to what they were at a time
+    Revert(past::Revert),
     /// Replace the CA or the key of service accounts on all members, while the cluster runs
     Rotate(Rotate),
     /// Show why a pod is where it is, and what a workload, a drain or the loss of a zone would do; writes nothing

@@ -75,6 +75,7 @@ pub fn main() -> ExitCode {
         Command::Backup(options) => block_on(backup::run(options)),
         Command::History(options) => block_on(history::show(options)),
         Command::Undelete(options) => block_on(history::undelete(options)),
+        Command::Revert(options) => block_on(history::revert(options)),
         Command::Rotate(options) => block_on(rotate::run(options)),
         Command::Store(forwarded) if forwarded.arguments.first().is_some_and(|word| word == "restore") => {
             offline::store_restore(&forwarded.arguments[1..])

@@ -21,6 +21,7 @@ mod embedded_store;
 mod host;
 
 // The command line.
+mod backups;
 mod cli;
 #[doc(hidden)]
 pub mod command;

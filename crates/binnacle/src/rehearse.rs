@@ -20,7 +20,10 @@ use simulator::Pools;
 use terminal::{program, quoted_path};
 use tokio_util::sync::CancellationToken;
 
+use crate::backups;
 use crate::cli::Up;
+use crate::cli::past::Source;
+use crate::cli::rehearsal::Rehearse;
 use crate::config_file::Parts;
 
 const FILE: &str = "copy.json";
@@ -43,6 +46,40 @@ struct Mark {
     is_complete: bool,
     /// Those that run unless `--controllers` is given.
     controllers: String,
+}
+
+async fn read_source(flags: &Rehearse) -> Result<copy::Copy> {
+    let Some(target) = flags.from.iter().find(|path| is_backup(path)) else {
+        let is_about_backup =
+            flags.time.is_some() || flags.from_key_file.is_some() || flags.from_id.is_some();
+        ensure!(
+            !is_about_backup,
+            "--time, --from-key-file and --from-id need the target of a backup in --from"
+        );
+        return copy::read(&flags.from, flags.from_context.as_deref(), flags.with_secrets).await;
+    };
+    ensure!(
+        flags.from.len() == 1 && flags.from_context.is_none(),
+        "a backup must be the only source of a copy"
+    );
+
+    let source = Source {
+        target: target.display().to_string(),
+        key_file: flags.from_key_file.clone(),
+        id: flags.from_id.clone(),
+    };
+    let (keys, note) = backups::read_keys(&source, flags.time).await?;
+    let mut copy = copy::read_keys(keys, flags.with_secrets).await?;
+    copy.notes.insert(0, note);
+    Ok(copy)
+}
+
+fn is_backup(path: &Path) -> bool {
+    let has_bases =
+        |entry: std::fs::DirEntry| ["bases", "segments"].iter().all(|name| entry.path().join(name).is_dir());
+    path.starts_with("s3:")
+        || path.starts_with("file:")
+        || path.read_dir().is_ok_and(|entries| entries.flatten().any(has_bases))
 }
 
 impl Rehearsal {
@@ -76,7 +113,7 @@ impl Rehearsal {
                 parts.apiserver.encryption_file.is_none(),
                 "--from cannot be used with encryption-provider-config"
             );
-            let reading = copy::read(&flags.from, flags.from_context.as_deref(), flags.with_secrets);
+            let reading = read_source(flags);
             let copy =
                 stop.run_until_cancelled(reading).await.context("stopped before the copy was read")??;
             rehearsal.mark = Some(Mark { is_complete: false, controllers: copy.controllers });

@@ -34,7 +34,7 @@ pub use apiconfig::config::{
 pub use apiconfig::{ConfigError, Egress, FeatureGates, RuntimeConfig, TlsError};
 pub use apirequest::{Body, BoxError, User};
 pub use flags::Flags;
-pub use past::{KeyChange, KeyChanges, KeyHistory, Keys};
+pub use past::{ChangedKey, KeyChange, KeyChanges, KeyHistory, KeyWindow, Keys, WindowChanges};
 pub use self_signed::SelfSignedError;
 pub use server::ServeError;
 pub use server::starting::while_starting;

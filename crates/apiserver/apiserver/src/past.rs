@@ -1,5 +1,7 @@
 //! What the subresource `history` needs from a store, beyond etcd's protocol. Not here: the endpoint.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
@@ -18,6 +20,11 @@ pub trait KeyHistory: Send + Sync {
             let creation = present.clone().find(|change| change.is_creation);
             Ok(creation.or(present.last()).map(|change| change.revision))
         })
+    }
+
+    #[doc(hidden)]
+    fn read_window(&self, _window: KeyWindow) -> BoxFuture<'_, Result<WindowChanges, String>> {
+        Box::pin(async { Err("this store cannot tell what has changed since a moment".to_owned()) })
     }
 }
 
@@ -50,4 +57,37 @@ pub struct KeyChange {
     /// As stored; `None` for a deletion.
     pub value: Option<Bytes>,
     pub is_creation: bool,
+}
+
+/// Asks for the keys that have changed after a moment.
+#[doc(hidden)]
+pub struct KeyWindow {
+    pub prefix: String,
+    /// Keys before this one are left out.
+    pub from: String,
+    pub is_wanted: Arc<dyn Fn(&[u8]) -> bool + Send + Sync>,
+    pub since_revision: i64,
+    /// Takes the place of the revision, unless it is 0.
+    pub since_ms: i64,
+    /// An earlier moment is raised to this.
+    pub revision_min: i64,
+    pub until_revision: i64,
+    pub only_deleted: bool,
+    pub limit: usize,
+}
+
+#[doc(hidden)]
+pub struct WindowChanges {
+    pub since_revision: i64,
+    pub keys: Vec<ChangedKey>,
+    pub limits: Vec<String>,
+    pub rest: Option<Bytes>,
+}
+
+#[doc(hidden)]
+pub struct ChangedKey {
+    /// Newest first. If the key existed at the moment, the last one wrote the value that it had then.
+    pub changes: Vec<KeyChange>,
+    /// `None` if the history does not show it.
+    pub has_existed: Option<bool>,
 }

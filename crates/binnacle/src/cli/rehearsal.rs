@@ -11,12 +11,22 @@ use super::Access;
 #[command(next_help_heading = "Rehearsals")]
 pub(crate) struct Rehearse {
     /// Make the new cluster a copy of: a file or folder of `kubectl get -A -o yaml` (`-` reads standard input), the
-    /// cluster of a kubeconfig, which is only read, or an etcd snapshot. Can be repeated
+    /// cluster of a kubeconfig, which is only read, or an etcd snapshot; these can be repeated. Or a backup
     #[arg(long, value_name = "SOURCE", num_args = 1.., conflicts_with_all = ["join", "advertise", "encrypt_secrets"])]
     pub(crate) from: Vec<PathBuf>,
     /// Context of the kubeconfig of --from [default: its current context]
     #[arg(long, value_name = "NAME", requires = "from")]
     pub(crate) from_context: Option<String>,
+    /// Copy the backup of --from as it was at a time such as 2026-05-04T12:30:00Z, or so long ago, such as 1d
+    /// [default: its newest state]
+    #[arg(long, value_parser = super::past::time_ms, requires = "from")]
+    pub(crate) time: Option<i64>,
+    /// The key of the backup of --from
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub(crate) from_key_file: Option<PathBuf>,
+    /// Which backup of --from, if several clusters have written to its target
+    #[arg(long, value_name = "ID", requires = "from")]
+    pub(crate) from_id: Option<String>,
     /// Also copy the values of Secrets
     #[arg(long, requires = "from")]
     pub(crate) with_secrets: bool,

@@ -3,61 +3,55 @@
 //! Invariant: a restore that fails or is interrupted leaves nothing. Not here: the backup's files (crate `backup`).
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::{Archive, Files, Key, Moment, Point, Survey, Target, Wanted};
-use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use backup::{Archive, Files, Moment, Point, Survey, Wanted};
+use indicatif::HumanBytes;
 use replica::NewState;
 use store::backup::restore::{Options, begin};
 use terminal::{printable, program, quoted_path, say};
+use undelete::{Store, StoreAccess};
 
-use crate::cli::past::{Backup, Restore, Source};
+use crate::backups::{all_archives, chosen, only, progress_bar};
+use crate::cli::past::{Backup, Restore, Source, Verify};
 use crate::member::past;
 use crate::signals;
+
+/// How long a backup may take to get what the running store had.
+const LAG_MAX: Duration = Duration::from_secs(10);
+
+/// How closely a backup is looked at.
+#[derive(Clone, Copy)]
+enum Depth<'a> {
+    Heads,
+    Trial,
+    Comparison(&'a StoreAccess),
+}
 
 pub(crate) async fn run(command: Backup) -> Result<()> {
     let stop = signals::Stop::install()?.token();
     let work = async {
         match &command {
-            Backup::List(source) => survey(source, false).await,
-            Backup::Verify(source) => survey(source, true).await,
+            Backup::List(source) => survey(source, Depth::Heads).await,
+            Backup::Verify(Verify { source, compare: false, .. }) => survey(source, Depth::Trial).await,
+            Backup::Verify(Verify { source, store, .. }) => survey(source, Depth::Comparison(store)).await,
             Backup::Restore(options) => restore(options).await,
         }
     };
     stop.run_until_cancelled(work).await.context("interrupted")?
 }
 
-async fn archives(source: &Source) -> Result<Vec<Archive>> {
-    let key = source.key_file.as_deref().map(Key::read).transpose()?;
-    let mut archives = Archive::all(&Target::parse(&source.target)?, key.as_ref()).await?;
-    if let Some(id) = &source.id {
-        let all = ids(&archives);
-        archives.retain(|archive| archive.id() == id);
-        ensure!(!archives.is_empty(), "there is no backup {id}, only {all}");
+async fn survey(source: &Source, depth: Depth<'_>) -> Result<()> {
+    let archives = chosen(source, all_archives(source).await?)?;
+    if matches!(depth, Depth::Comparison(_)) {
+        only(&archives, "--id")?;
     }
-    Ok(archives)
-}
 
-fn ids(archives: &[Archive]) -> String {
-    archives.iter().map(Archive::id).collect::<Vec<_>>().join(", ")
-}
-
-/// Shown if standard error is a terminal.
-fn progress_bar(doing: &'static str) -> Result<impl Fn(u64, u64)> {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes} {eta}")?;
-    let bar = ProgressBar::new(0).with_style(style).with_message(doing).with_finish(ProgressFinish::AndClear);
-    Ok(move |done, total| {
-        bar.set_length(total);
-        bar.set_position(done);
-    })
-}
-
-async fn survey(source: &Source, verifies: bool) -> Result<()> {
     let mut failed = 0;
-    for archive in archives(source).await? {
+    for archive in archives {
         say(&format!("backup {}", archive.id()));
-        let problems =
-            survey_one(&archive, verifies).await.unwrap_or_else(|error| vec![format!("{error:#}")]);
+        let problems = survey_one(&archive, depth).await.unwrap_or_else(|error| vec![format!("{error:#}")]);
         problems.iter().for_each(|problem| say(&format!("  PROBLEM {}", printable(problem))));
         failed += problems.len();
     }
@@ -69,7 +63,8 @@ async fn survey(source: &Source, verifies: bool) -> Result<()> {
 }
 
 /// Returns the problems.
-async fn survey_one(archive: &Archive, verifies: bool) -> Result<Vec<String>> {
+async fn survey_one(archive: &Archive, depth: Depth<'_>) -> Result<Vec<String>> {
+    let verifies = !matches!(depth, Depth::Heads);
     let Survey { stretches, end, losses, files, size_bytes } =
         archive.survey(verifies, &progress_bar("Reading")?).await?;
     say(&format!("  {files} files, {}", HumanBytes(size_bytes)));
@@ -88,8 +83,38 @@ async fn survey_one(archive: &Archive, verifies: bool) -> Result<Vec<String>> {
         let (state, moment, _) = fill(archive, &mut point, None, &single_member(folder.path())).await?;
         state.finish()?;
         say(&format!("  restored {moment} on trial"));
+
+        if let Depth::Comparison(access) = depth {
+            problems.extend(compare(archive, access).await.err().map(|error| format!("{error:#}")));
+        }
     }
     Ok(problems)
+}
+
+/// Fails unless the backup gets the store's present revision, and has the same keys at it.
+async fn compare(archive: &Archive, access: &StoreAccess) -> Result<()> {
+    let reading = async { Store::open(access).await?.fingerprint().await };
+    let (revision, of_store) = reading.await.context("cannot read the running store")?;
+
+    let deadline = Instant::now() + LAG_MAX;
+    let point = loop {
+        match archive.find(Wanted::Revision(revision)).await {
+            Err(backup::Error::TooLate(_)) if Instant::now() < deadline => {
+                tokio::time::sleep(LAG_MAX / 20).await
+            }
+            found => break found.with_context(|| format!("the running store has revision {revision}"))?,
+        }
+    };
+
+    let of_backup = archive.fingerprint(&point, &progress_bar("Comparing")?).await?;
+    ensure!(
+        of_backup == of_store,
+        "at revision {revision}, its {} keys differ from the {} of the running store",
+        of_backup.keys,
+        of_store.keys
+    );
+    say(&format!("  its {} keys equal those of the running store, at revision {revision}", of_store.keys));
+    Ok(())
 }
 
 /// The member of `up`, which takes any address later.
@@ -124,6 +149,34 @@ async fn fill(
     }
 }
 
+/// A revision that no client has seen: neither of the source, nor of an earlier restore that backs up to the target.
+async fn raised_revision(archives: &[Archive], point: &Point, bump: i64, has_peers: bool) -> Result<i64> {
+    let raised = point.revision.saturating_add(bump);
+    let end = point.end.revision;
+    ensure!(raised > end, "clients may have seen revision {end}; give a larger --bump-revision");
+
+    let mut highest = 0;
+    for archive in archives {
+        // A backup with another key is not of this family.
+        if let Ok(end) = archive.end().await {
+            highest = highest.max(end.revision);
+        }
+    }
+    if raised > highest {
+        return Ok(raised);
+    }
+
+    // The members of a new cluster must agree, whenever each of them restores.
+    let raised = highest.saturating_add(bump);
+    ensure!(
+        !has_peers,
+        "another backup in the target has reached revision {highest}; give each member --bump-revision {}. If that \
+         backup is of the restored cluster, which runs already, add this member to it instead",
+        raised - point.revision
+    );
+    Ok(raised)
+}
+
 async fn restore(options: &Restore) -> Result<()> {
     let member = match &options.dir {
         Some(dir) => {
@@ -141,13 +194,8 @@ async fn restore(options: &Restore) -> Result<()> {
             ..Options::default()
         },
     };
-    let archives = archives(&options.source).await?;
-    let [archive] = &archives[..] else {
-        bail!(
-            "several clusters have written to the target: {}; `backup list` shows them, and --id chooses one",
-            ids(&archives)
-        );
-    };
+    let archives = all_archives(&options.source).await?;
+    let archive = &only(&chosen(&options.source, archives.clone())?, "--id")?;
     let wanted =
         options.revision.map(Wanted::Revision).or(options.time.map(|time_ms| Wanted::Time { time_ms }));
     let failed = "nothing was restored (`backup list` shows what can be)";
@@ -161,12 +209,11 @@ async fn restore(options: &Restore) -> Result<()> {
         "all members must restore the same state; give each of them --revision {}",
         point.revision
     );
-    let raised = (options.bump_revision > 0).then(|| point.revision.saturating_add(options.bump_revision));
-    ensure!(
-        raised.is_none_or(|raised| raised > point.end.revision),
-        "clients may have seen revision {}; give a larger --bump-revision",
-        point.end.revision
-    );
+    let raised = match options.bump_revision {
+        0 => None,
+        bump => Some(raised_revision(&archives, &point, bump, has_peers).await?),
+    };
+
     let (state, moment, files) = fill(archive, &mut point, raised, &member).await.context(failed)?;
     // The keys first: a folder with data and without them would get new ones.
     if let Some(dir) = options.dir.as_ref().filter(|_| !files.is_empty()) {

@@ -1,38 +1,53 @@
-//! `binnacle history` and `binnacle undelete`: finds the cluster or the store, and what is asked about.
+//! `binnacle history`, `undelete` and `revert`: finds the cluster or the store, and what is asked about.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use backup::Moment;
 use kubeclient::{Client, Transport};
-use undelete::{Cluster, Options};
+use undelete::{Cluster, Options, Selection};
 
-use crate::cli::past::{History, Subject, Undelete};
+use crate::cli::past::{History, Revert, Subject, Undelete};
 use crate::kubeconfig;
 
 /// In the place of a kind.
 const KEY: &str = "key";
 
-pub(crate) async fn show(History { subject, limit }: History) -> Result<()> {
+pub(crate) async fn show(History { subject, limit, since, since_revision }: History) -> Result<()> {
+    if let Some(since) = moment(since_revision, since) {
+        let selection = subject.objects("--since")?;
+        return undelete::show_changes(&open(&subject).await?, &selection, since).await;
+    }
+
+    let is_one = !subject.prefix && subject.selector.is_none() && !subject.all_namespaces;
     match subject.words()? {
-        (_, None) => bail!("say whose history: KIND NAME, or key KEY"),
-        (KEY, Some(key)) => undelete::show_key(&subject.store, key, limit).await,
-        (kind, Some(name)) => undelete::show_object(&open(&subject).await?, kind, name, limit).await,
+        (KEY, Some(key)) if is_one => undelete::show_key(&subject.store, key, limit).await,
+        (kind, Some(name)) if is_one => {
+            undelete::show_object(&open(&subject).await?, kind, name, limit).await
+        }
+        _ => bail!("say whose history: KIND NAME, or key KEY; for several objects, give --since"),
     }
 }
 
-pub(crate) async fn undelete(flags: Undelete) -> Result<()> {
-    let since = match (flags.since_revision, flags.since) {
-        (None, None) => None,
-        (revision, time_ms) => {
-            Some(Moment { revision: revision.unwrap_or(0), time_ms: time_ms.unwrap_or(0) })
+pub(crate) async fn undelete(Undelete { since, since_revision, dry_run, subject }: Undelete) -> Result<()> {
+    let since = moment(since_revision, since);
+    match subject.words()? {
+        (KEY, Some(key)) => {
+            ensure!(subject.selector.is_none(), "keys have no labels");
+            undelete::keys(&subject.store, key, Options { prefix: subject.prefix, since, dry_run }).await
         }
-    };
-    let options = Options { prefix: flags.prefix, since, dry_run: flags.dry_run };
-
-    match flags.subject.words()? {
-        (KEY, Some(key)) => undelete::keys(&flags.subject.store, key, options).await,
         (KEY, None) => bail!("say which key, or with --prefix which keys"),
-        (kind, name) => undelete::objects(&open(&flags.subject).await?, kind, name, options).await,
+        _ => undelete::objects(open(&subject).await?, &subject.objects("undelete")?, since, dry_run).await,
     }
+}
+
+pub(crate) async fn revert(Revert { to, to_revision, dry_run, subject }: Revert) -> Result<()> {
+    let selection = subject.objects("revert")?;
+    undelete::revert(open(&subject).await?, &selection, moment(to_revision, to).unwrap_or_default(), dry_run)
+        .await
+}
+
+fn moment(revision: Option<i64>, time_ms: Option<i64>) -> Option<Moment> {
+    revision.or(time_ms)?;
+    Some(Moment { revision: revision.unwrap_or(0), time_ms: time_ms.unwrap_or(0) })
 }
 
 async fn open(subject: &Subject) -> Result<Cluster> {
@@ -47,6 +62,19 @@ async fn open(subject: &Subject) -> Result<Cluster> {
 }
 
 impl Subject {
+    /// `user` is the command or flag that takes no keys.
+    fn objects(&self, user: &str) -> Result<Selection> {
+        let (kind, name) = self.words()?;
+        ensure!(kind != KEY, "{user} is for objects of the API, not for keys");
+        Ok(Selection {
+            kind: kind.to_owned(),
+            name: name.map(str::to_owned),
+            is_prefix: self.prefix,
+            labels: self.selector.clone(),
+            has_all_namespaces: self.all_namespaces,
+        })
+    }
+
     fn words(&self) -> Result<(&str, Option<&str>)> {
         Ok(match (self.kind.split_once('/'), &self.name) {
             (Some(_), Some(_)) => bail!("write KIND NAME or KIND/NAME; for a key of the store, key KEY"),

@@ -119,7 +119,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
         true => say(&detach::export(&kubeconfig)),
         false => print_overview(&plans, &members, &kubeconfig, elapsed, page.as_deref()),
     }
-    backup.iter().for_each(|backup| say(&crate::member::past::describe(backup)));
+    backup.iter().for_each(|backup| say(&crate::member::past::announce(backup)));
 
     let mut ended = JoinSet::new();
     for (position, child) in members.drain(..).enumerate() {

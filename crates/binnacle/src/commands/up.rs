@@ -98,7 +98,7 @@ async fn serve(mut options: Up) -> Result<ExitCode> {
         growth.iter().chain(&started.plan.rehearsal.notes).for_each(|line| say(line));
         say(&detach::export(&started.kubeconfig));
     } else {
-        print_next_steps(&started, elapsed_ms, &growth, page.as_deref());
+        print_next_steps(&started, elapsed_ms, &growth, page.as_deref()).await;
         say(if temporary.is_some() {
             "Ctrl-C stops it and deletes the data"
         } else {
@@ -327,7 +327,7 @@ async fn growth(started: &Started) -> Result<Vec<String>> {
     })
 }
 
-fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page: Option<&str>) {
+async fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page: Option<&str>) {
     let (plan, program) = (&started.plan, program());
     let (api, store) = match plan.advertised {
         Some(_) => (plan.api_url(), plan.own_store_url()),
@@ -335,7 +335,9 @@ fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String], page
     };
     say(&format!("binnacle is ready after {elapsed_ms} ms: API {api}, store {store}"));
     growth.iter().chain(&plan.rehearsal.notes).for_each(|line| say(line));
-    plan.backup.iter().for_each(|backup| say(&crate::member::past::describe(backup)));
+    if let Some(backup) = &plan.backup {
+        say(&crate::member::past::describe(backup, &started.member.roster.past).await);
+    }
     say("Type in another terminal:");
     say(&format!("  {}", detach::export(&started.kubeconfig)));
     say("  kubectl get nodes,pods -A");

@@ -1,26 +1,29 @@
 //! The past of a control plane's member: the settings of its backup, and its history for the API server.
 //!
 //! The folder remembers the flags in `backup.json`, where the members of `local-cluster` read them, too.
-//! Not here: the commands (backups.rs, history.rs).
+//! Not here: the commands (commands/backup.rs, commands/history.rs).
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use apiserver::{KeyChange, KeyChanges, KeyHistory, Keys};
-use backup::{Change, Files, History, Key, Moment, Query, Settings, Target};
+use apiserver::{ChangedKey, KeyChange, KeyChanges, KeyHistory, KeyWindow, Keys, WindowChanges};
+use backup::{Change, Files, Former, History, Key, Moment, Query, Settings, Target, Versions, WindowQuery};
 use durable::write_atomically;
 use futures_util::future::BoxFuture;
 use machines::folder::Folder;
 use pki::Pki;
 use serde_json::{Map, Value};
+use terminal::{printable, program};
 
 use crate::cli::past::BackupFlags;
 
 const FILE: &str = "backup.json";
 const OFF: &str = "off";
 const RETENTION: &str = "168h";
+const FIRST_BACKUP_TIME_MAX: Duration = Duration::from_secs(3);
 const PKI: &str = "pki/";
 const SETTINGS: &str = "settings.json";
 const FLAGS: &str = "flags.json";
@@ -89,17 +92,38 @@ fn settings(flags: &BackupFlags, dir: &Path, pki: &Arc<Pki>) -> Result<Option<Se
     Ok(Some(Settings { files, ..settings }))
 }
 
-/// A line for the start.
-pub(crate) fn describe(settings: &Settings) -> String {
+/// A line for the start of a member. It waits a moment for the backup.
+pub(crate) async fn describe(settings: &Settings, past: &store::past::Past) -> String {
+    let (target, deadline) = (&settings.target, Instant::now() + FIRST_BACKUP_TIME_MAX);
+    let error = loop {
+        let status = past.backup_status().unwrap_or_default();
+        let error = status.error.or(status.upkeep_error);
+        if error.is_some() || Instant::now() >= deadline {
+            break error;
+        }
+        if status.revision > 0 {
+            let what = if settings.key.is_some() { "is" } else { "and the cluster's keys are" };
+            return format!("Every change {what} backed up to {target}, {}", encryption(settings));
+        }
+        tokio::time::sleep(FIRST_BACKUP_TIME_MAX / 100).await;
+    };
+
+    match error {
+        Some(error) => format!("The backup FAILS, and is tried again every second: {}", printable(&error)),
+        None => announce(settings),
+    }
+}
+
+/// A line for when it is not known whether the backup works.
+pub(crate) fn announce(settings: &Settings) -> String {
+    let (target, encryption) = (&settings.target, encryption(settings));
+    format!("A backup begins in {target}, {encryption}. `{} doctor` shows when it is complete", program())
+}
+
+fn encryption(settings: &Settings) -> &'static str {
     match settings.key {
-        Some(_) => format!(
-            "Every change is backed up to {}, encrypted. Keep a copy of the key file elsewhere",
-            settings.target
-        ),
-        None => format!(
-            "Every change and the cluster's keys are backed up to {}, not encrypted (--backup-key-file)",
-            settings.target
-        ),
+        Some(_) => "encrypted. Keep a copy of the key file elsewhere",
+        None => "not encrypted (--backup-key-file)",
     }
 }
 
@@ -159,17 +183,10 @@ impl KeyHistory for OwnHistory {
                 }
             }
         };
-        let change = |change: Change| KeyChange {
-            revision: change.revision,
-            time_ms: Some(change.time_ms).filter(|time_ms| *time_ms != 0),
-            is_creation: change.version == 1,
-            value: (!change.is_deletion()).then_some(change.value),
-            key: change.key,
-        };
         Box::pin(async move {
             let answer = self.0.read(query).await.map_err(|error| error.to_string())?;
             Ok(KeyChanges {
-                changes: answer.changes.into_iter().map(change).collect(),
+                changes: answer.changes.into_iter().map(key_change).collect(),
                 limits: answer.limits,
                 rest: answer.rest.map(|rest| rest.from),
             })
@@ -179,6 +196,51 @@ impl KeyHistory for OwnHistory {
     fn create_revision(&self, key: String) -> BoxFuture<'_, Result<Option<i64>, String>> {
         Box::pin(async move { self.0.create_revision(key.into()).await.map_err(|error| error.to_string()) })
     }
+
+    fn read_window(&self, window: KeyWindow) -> BoxFuture<'_, Result<WindowChanges, String>> {
+        let query = WindowQuery {
+            prefix: window.prefix.into(),
+            from: window.from.into(),
+            is_wanted: window.is_wanted,
+            since: Moment { revision: window.since_revision, time_ms: window.since_ms },
+            revision_min: window.revision_min,
+            until_revision: window.until_revision,
+            only_deleted: window.only_deleted,
+            limit: window.limit,
+        };
+        Box::pin(async move {
+            let answer = self.0.read_window(query).await.map_err(|error| error.to_string())?;
+            Ok(WindowChanges {
+                since_revision: answer.since_revision,
+                keys: answer.keys.into_iter().map(changed_key).collect(),
+                limits: answer.limits,
+                rest: answer.rest,
+            })
+        })
+    }
+}
+
+fn key_change(change: Change) -> KeyChange {
+    KeyChange {
+        revision: change.revision,
+        time_ms: Some(change.time_ms).filter(|time_ms| *time_ms != 0),
+        is_creation: change.version == 1,
+        value: (!change.is_deletion()).then_some(change.value),
+        key: change.key,
+    }
+}
+
+fn changed_key(Versions { key, mut changes, former }: Versions) -> ChangedKey {
+    let has_existed = match former {
+        Former::Value(value) => {
+            changes.push(value);
+            Some(true)
+        }
+        Former::Absent => Some(false),
+        Former::Unknown => None,
+    };
+    let changes = changes.into_iter().map(|change| key_change(Change { key: key.clone(), ..change }));
+    ChangedKey { changes: changes.collect(), has_existed }
 }
 
 #[cfg(test)]

@@ -514,6 +514,8 @@ async fn rights_in_a_namespace_reach_back_only_to_its_creation() -> Result<()> {
         format!("{STAGING}/secrets/payment/history"),
         format!("{STAGING}/secrets/-/history?deletedSinceRevision=1"),
         format!("{STAGING}/secrets/-/history?deletedSinceTime=2001-01-01T00:00:00Z"),
+        format!("{STAGING}/secrets/-/history?changedSinceRevision=1"),
+        format!("{STAGING}/configmaps/-/history?changedSinceTime=2001-01-01T00:00:00Z&allKinds=true"),
         format!("{STAGING}/namespaces/staging/history"),
     ] {
         for (client, sees_former) in [(&admin, true), (&tenant, false)] {

@@ -19,13 +19,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use apimachinery::{Value, meta};
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use kubeclient::KubeConfig;
 use storage::etcd::{ExtraOp, Storage};
 use storage::record::Encoded;
 use tokio::time::Instant;
 
-use self::assembly::{Assembly, Copy};
+use self::assembly::Assembly;
+pub use self::assembly::Copy;
 use self::progress::Progress;
 
 /// Below the store's default limits of one transaction.
@@ -66,6 +68,17 @@ pub async fn read(paths: &[PathBuf], context: Option<&str>, keeps_secrets: bool)
     }
     ensure!(has_cluster || context.is_none(), "--from-context needs a kubeconfig in --from");
     tokio::task::spawn_blocking(move || assembly.finish(keeps_secrets)).await?
+}
+
+/// Of the keys of a store, such as those in a backup.
+pub async fn read_keys(keys: BTreeMap<Bytes, Bytes>, keeps_secrets: bool) -> Result<Copy> {
+    tokio::task::spawn_blocking(move || {
+        let (objects, notes) = snapshot::decode(keys, keeps_secrets);
+        let mut assembly = Assembly::default();
+        assembly.add(objects, notes);
+        assembly.finish(keeps_secrets)
+    })
+    .await?
 }
 
 /// The objects in a file, in the files below a folder, or for `-` in standard input, as they are written.

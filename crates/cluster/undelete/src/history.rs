@@ -1,11 +1,21 @@
-//! Shows the history of objects of the API and of keys of the store, and brings deleted ones back.
+//! Shows the history of objects of the API and of keys of the store, and returns them to what they were.
 //!
-//! Invariant: both only ask a running cluster, with the caller's own rights. Not here: the search (crate `backup`).
+//! Invariant: all of it only asks a running cluster, with the caller's own rights.
+//! Not here: the search (crate `backup`).
 
+// Asking.
 mod keys;
-mod kinds;
 mod objects;
+mod window;
+
+// Deciding.
+mod content;
+mod kinds;
+mod moment;
 mod plan;
+mod scope;
+
+// Writing.
 mod revive;
 
 use anyhow::{Result, bail};
@@ -13,8 +23,12 @@ use backup::Moment;
 use similar::TextDiff;
 use terminal::{printable, printable_lines, say};
 
-pub use self::keys::StoreAccess;
+pub use self::keys::{Store, StoreAccess};
 pub use self::objects::Cluster;
+use self::plan::{Goal, Plan};
+use self::revive::Tally;
+use self::scope::Scope;
+pub use self::scope::Selection;
 
 /// After this time, the difference between two versions is no longer the shortest one.
 const DIFF_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(1);
@@ -37,7 +51,7 @@ enum Action {
     Deleted,
 }
 
-/// What to bring back.
+/// Which keys to bring back.
 #[derive(Clone, Copy)]
 pub struct Options {
     /// Whether the name is the beginning of names.
@@ -67,7 +81,7 @@ fn show(subject: &str, steps: &[Step], limits: &[String], limit: u32) -> Result<
         say("There are older changes; --limit shows more.");
     }
     for (place, step) in steps.iter().enumerate().take(limit as usize).rev() {
-        say(&step.describe(steps.get(place + 1).and_then(|earlier| earlier.text.as_deref())));
+        say(&step.describe("", steps.get(place + 1).and_then(|earlier| earlier.text.as_deref())));
     }
     Ok(())
 }
@@ -76,9 +90,85 @@ pub async fn keys(store: &StoreAccess, key: &str, options: Options) -> Result<()
     keys::undelete(store, key, options).await
 }
 
-pub async fn objects(cluster: &Cluster, kind: &str, name: Option<&str>, options: Options) -> Result<()> {
-    let plan = plan::make(cluster, kind, name, options.prefix, options.since).await?;
-    revive::run(cluster, plan, options.dry_run).await
+/// Brings back what was deleted at `since` or later; without it, what the last deletions have taken.
+pub async fn objects(
+    cluster: Cluster,
+    selection: &Selection,
+    since: Option<Moment>,
+    is_dry_run: bool,
+) -> Result<()> {
+    let since = since.map(|since| Moment { revision: (since.revision - 1).max(0), ..since });
+    let Tally { done, failed, differing, existing } =
+        reach(cluster, selection, Goal::Undelete { since }, is_dry_run).await?;
+    if let Some(label) = existing.filter(|_| done + failed == 0) {
+        bail!("{label} exists; `history` shows its former versions");
+    }
+    say_differing(differing);
+    conclude(done, failed, is_dry_run)
+}
+
+pub async fn revert(cluster: Cluster, selection: &Selection, to: Moment, is_dry_run: bool) -> Result<()> {
+    let Tally { done, failed, differing, .. } =
+        reach(cluster, selection, Goal::Revert { to }, is_dry_run).await?;
+    say_differing(differing);
+    match (done, failed) {
+        (0, 0) => say("nothing to revert"),
+        (_, 0) if is_dry_run => say(&format!("{done} would be reverted; nothing was changed")),
+        (_, 0) => say(&format!("{done} reverted")),
+        _ => bail!("{failed} of {} failed", done + failed),
+    }
+    Ok(())
+}
+
+/// Definitions come first, because the past of their objects can be read only while they are served.
+async fn reach(mut cluster: Cluster, selection: &Selection, goal: Goal, is_dry_run: bool) -> Result<Tally> {
+    let scope = Scope::of(&cluster, selection).await?;
+    let (mut plan, mut tally) = (Plan::make(&cluster, &scope, goal).await?, Tally::default());
+
+    let definitions = if is_dry_run { Vec::new() } else { plan.take_missing_definitions() };
+    if !definitions.is_empty() {
+        revive::create_all(&cluster, &definitions, &mut tally).await;
+        cluster.wait_until_served(&definitions).await?;
+        plan = Plan::make(&cluster, &scope, goal).await?;
+        plan.objects.retain(|former| definitions.iter().all(|done| done.label() != former.label()));
+    }
+
+    revive::run(&cluster, plan, is_dry_run, &mut tally).await;
+    Ok(tally)
+}
+
+/// Prints how each object differs from what it was.
+pub async fn show_changes(cluster: &Cluster, selection: &Selection, since: Moment) -> Result<()> {
+    let scope = Scope::of(cluster, selection).await?;
+    let window = scope.read(cluster, window::Query::changes(since)).await?;
+    say_limits(&window.limits);
+
+    let mut count = 0;
+    for past in window.objects.iter().filter(|past| scope.has(past) && past.is_of_users()) {
+        let (now, then) = (&past.changes[0], past.former());
+        let text = |object| yaml::encode(&content::of(&past.resource, object));
+        let (old, new) = (then.map(text), now.object.as_ref().map(text));
+        if old == new && now.error.is_none() {
+            continue;
+        }
+
+        let action = match past.existed {
+            _ if now.action == Action::Deleted => Action::Deleted,
+            Some(false) => Action::Added,
+            _ => Action::Modified,
+        };
+        let step = Step { moment: now.moment(), action, manager: None, text: new, error: now.error.clone() };
+        say(&step.describe(&format!("{}, ", past.label()), old.as_deref()));
+        count += 1;
+    }
+    say(&format!("\n{count} changed since revision {}", window.since_revision));
+    Ok(())
+}
+
+fn say_differing(count: usize) {
+    if count > 0 {
+        say(&format!("{count} not as before, as named above"));
+    }
 }
 
 fn say_limits(limits: &[String]) {
@@ -97,7 +187,7 @@ fn conclude(done: usize, failed: usize, is_dry_run: bool) -> Result<()> {
 }
 
 impl Step {
-    fn describe(&self, earlier: Option<&str>) -> String {
+    fn describe(&self, subject: &str, earlier: Option<&str>) -> String {
         let action = match self.action {
             Action::Added => "created",
             Action::Modified if earlier.is_none() => "the oldest known version, written",
@@ -106,7 +196,7 @@ impl Step {
         };
         let by =
             self.manager.as_ref().map(|manager| format!(" by {}", printable(manager))).unwrap_or_default();
-        let mut text = format!("\n{}: {action}{by}", self.moment);
+        let mut text = format!("\n{}{}: {action}{by}", printable(subject), self.moment);
         if let Some(error) = &self.error {
             text.push_str(&format!("\n  unreadable: {}", printable(error)));
         }

@@ -1,4 +1,4 @@
-//! What `binnacle history` and `binnacle undelete` do.
+//! The history of objects and keys, and their return to an earlier moment.
 
 // Only for the crates of this workspace.
 #![doc(hidden)]

@@ -5,10 +5,14 @@
 //! whose name begins with `prefix`; `continue` in a large answer is the parameter for its rest. Invariant: the caller
 //! may read the subresource, and may also get or list the objects themselves, so the past shows nobody a kind that is
 //! closed to them. Rights in a namespace reach back only to its creation, because its name may have had another tenant.
-//! Not here: the search (past.rs).
+//! Not here: the search (past.rs), what has changed since a moment (history/window.rs).
+
+mod window;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
+use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
 use apimachinery::views::View as _;
 use apimachinery::views::metav1::ManagedFieldsEntry;
@@ -45,6 +49,10 @@ pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Respon
     let limit =
         parameter(&call, "limit", |text| text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit)))?;
 
+    if window::is_asked_for(&call) {
+        return window::get(&call, store, limit.unwrap_or(LIMIT_DEFAULT)).await;
+    }
+
     let mut keys = keys(&call)?;
     authorize(&call, &keys, &call.request.info().namespace).await?;
     call.request.notes().withhold_bodies();
@@ -68,30 +76,38 @@ pub(super) async fn get(call: Call<'_>, store: &dyn KeyHistory) -> Result<Respon
     let mut body = br#"{"items":["#.to_vec();
     for (place, changes) in changes.chunk_by(|one, next| one.key == next.key).enumerate() {
         body.extend((place > 0).then_some(b','));
-        describe(&call, changes, limit as usize, &mut body).await;
+        body.push(b'{');
+        describe(&call, resource, changes, limit as usize, &mut body).await;
+        body.push(b'}');
     }
-    let rest = rest.map(|key| item_of(&call, &key));
+    let rest = rest.map(|key| item_of(&call, resource, &key));
     body.extend(format!(r#"],"limits":{},"continue":{}}}"#, json!(limits), json!(rest)).into_bytes());
     Ok(response::bytes(StatusCode::OK, HeaderValue::from_static("application/json"), body))
 }
 
 /// `NAMESPACE/NAME`, or `NAME`.
-fn item_of(call: &Call<'_>, key: &[u8]) -> String {
-    let root = call.server.cacher().key(call.resource.stored(), "");
+fn item_of(call: &Call<'_>, resource: &Arc<Resource>, key: &[u8]) -> String {
+    let root = call.server.cacher().key(resource.stored(), "");
     String::from_utf8_lossy(key.get(root.len()..).unwrap_or_default()).into_owned()
 }
 
-/// Writes the first `limit` changes of one object. Two of its versions are in memory at a time.
-async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize, out: &mut Vec<u8>) {
-    let item = item_of(call, &changes[0].key);
+/// Writes the name and the first `limit` changes of one object, as members. Two versions are in memory at a time.
+async fn describe(
+    call: &Call<'_>,
+    resource: &Arc<Resource>,
+    changes: &[KeyChange],
+    limit: usize,
+    out: &mut Vec<u8>,
+) {
+    let item = item_of(call, resource, &changes[0].key);
     let (namespace, name) = item.split_once('/').unwrap_or(("", &item));
     out.extend(
-        format!(r#"{{"namespace":{},"name":{},"changes":["#, json!(namespace), json!(name)).into_bytes(),
+        format!(r#""namespace":{},"name":{},"changes":["#, json!(namespace), json!(name)).into_bytes(),
     );
-    let mut earlier = version(call, &item, changes.first()).await;
+    let mut earlier = version(call, resource, &item, changes.first()).await;
     for (place, change) in changes.iter().enumerate().take(limit) {
         let own = earlier;
-        earlier = version(call, &item, changes.get(place + 1)).await;
+        earlier = version(call, resource, &item, changes.get(place + 1)).await;
         let object = own.as_ref().ok().and_then(Option::as_ref);
         let old = earlier.as_ref().ok().and_then(Option::as_ref);
         let kind = match change {
@@ -110,14 +126,19 @@ async fn describe(call: &Call<'_>, changes: &[KeyChange], limit: usize, out: &mu
         out.extend((place > 0).then_some(b','));
         response::write_json(out, &shown);
     }
-    out.extend_from_slice(b"]}");
+    out.push(b']');
 }
 
 /// The object after a change; `None` after a deletion.
-async fn version(call: &Call<'_>, item: &str, change: Option<&KeyChange>) -> Result<Option<Value>, Status> {
+async fn version(
+    call: &Call<'_>,
+    resource: &Arc<Resource>,
+    item: &str,
+    change: Option<&KeyChange>,
+) -> Result<Option<Value>, Status> {
     let Some(KeyChange { value: Some(value), revision, .. }) = change else { return Ok(None) };
     let stored = Stored { value: value.clone(), revision: *revision };
-    let shown = call.server.cacher().show_former(&call.resource, item, stored).await?;
+    let shown = call.server.cacher().show_former(resource, item, stored).await?;
     Ok(Some(shown.record().decode()))
 }
 

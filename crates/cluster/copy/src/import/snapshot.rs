@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use apimachinery::{json, meta, protobuf};
+use bytes::Bytes;
 
 use super::object::Object;
 use super::progress::Progress;
@@ -27,6 +28,11 @@ pub(super) fn read(path: &Path, keeps_secrets: bool) -> Result<(Vec<Object>, Vec
     };
     let keys = store::backup::keys::newest(path, &report)?;
     drop(progress);
+    Ok(decode(keys, keeps_secrets))
+}
+
+/// The objects among the keys of a store.
+pub(super) fn decode(keys: BTreeMap<Bytes, Bytes>, keeps_secrets: bool) -> (Vec<Object>, Vec<String>) {
     let progress = Progress::new("reading objects", keys.len());
     let (mut objects, mut unread) = (Vec::new(), BTreeMap::<String, (usize, String)>::new());
     for (key, value) in keys {
@@ -57,5 +63,5 @@ pub(super) fn read(path: &Path, keeps_secrets: bool) -> Result<(Vec<Object>, Vec
     // The allocations of addresses and ports are of a kind that no API serves.
     unread.retain(|prefix, _| !prefix.ends_with("/ranges/"));
     let note = |(prefix, (count, why))| format!("left out: {count} of the values in {prefix}: {why}");
-    Ok((objects, unread.into_iter().map(note).collect()))
+    (objects, unread.into_iter().map(note).collect())
 }

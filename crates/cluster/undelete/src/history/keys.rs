@@ -5,21 +5,24 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use backup::{Answer, Change, Query};
+use backup::{Answer, Change, Fingerprint, Query};
 use futures_util::{StreamExt as _, stream};
 use terminal::{printable, say};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status};
 use wire::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use wire::etcdserverpb::{
-    AuthenticateRequest, Compare, LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest, request_op,
+    AuthenticateRequest, Compare, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    request_op,
 };
+use wire::mvccpb::KeyValue;
 use wire::{Client, ClientTls, Transport};
 
 use super::{Action, Options, Step, conclude, say_limits};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const PAGE_KEYS: i64 = 500;
 const WRITES_AT_ONCE: usize = 32;
 
 #[derive(Debug, clap::Args)]
@@ -45,7 +48,7 @@ pub struct StoreAccess {
     pub password: Option<String>,
 }
 
-struct Store {
+pub struct Store {
     transport: Transport,
     client: Client,
     token: Option<AsciiMetadataValue>,
@@ -123,7 +126,7 @@ async fn answered<T>(call: impl Future<Output = Result<tonic::Response<T>, Statu
 }
 
 impl Store {
-    async fn open(access: &StoreAccess) -> Result<Store> {
+    pub async fn open(access: &StoreAccess) -> Result<Store> {
         let read = |path: &Option<PathBuf>| {
             let read = |path: &PathBuf| {
                 std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
@@ -160,6 +163,40 @@ impl Store {
             request.metadata_mut().insert("token", token.clone());
         }
         request
+    }
+
+    /// The present revision, and the keys at it.
+    pub async fn fingerprint(&self) -> Result<(i64, Fingerprint)> {
+        let mut page = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            limit: PAGE_KEYS,
+            ..RangeRequest::default()
+        };
+        let mut fingerprint = Fingerprint::default();
+        loop {
+            let answer = answered(self.client.kv.clone().range(self.request(page.clone()))).await?;
+            if page.revision == 0 {
+                page.revision = answer.header.map_or(0, |header| header.revision);
+            }
+
+            for kv in answer.kvs {
+                page.key = [&kv.key[..], b"\0"].concat().into();
+                let KeyValue { key, value, mod_revision: revision, create_revision, version, lease } = kv;
+                fingerprint.add(&Change {
+                    key,
+                    value,
+                    revision,
+                    create_revision,
+                    version,
+                    lease,
+                    ..Change::default()
+                });
+            }
+            if !answer.more {
+                return Ok((page.revision, fingerprint));
+            }
+        }
     }
 
     async fn read(&self, query: Query) -> Result<Answer> {

@@ -1,9 +1,11 @@
 //! What `undelete` knows about single kinds: which stay deleted, their order, and what ties them to their former life.
 
+use apimachinery::kinds::Catalog;
 use apimachinery::views::batchv1::{Job, JobConditionType, JobMut};
 use apimachinery::views::corev1::{
-    ConditionStatus, Endpoints, PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut,
-    PersistentVolumeReclaimPolicy, Pod, PodMut, PodPhase, Secret, SecretMut, Service, ServiceMut,
+    ConditionStatus, PersistentVolume, PersistentVolumeClaim, PersistentVolumeMut,
+    PersistentVolumeReclaimPolicy, Pod, PodMut, PodPhase, ResourceQuota, Secret, SecretMut, Service,
+    ServiceMut,
 };
 use apimachinery::views::{View as _, ViewMut as _};
 use apimachinery::{kinds, meta};
@@ -17,7 +19,7 @@ pub(super) const OWNERS_DEPTH_MAX: usize = 8;
 /// The API server sets them on a Job's template, and selects by them.
 const JOB_UID_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 
-fn name(resource: &ApiResource) -> (&str, &str) {
+pub(super) fn name(resource: &ApiResource) -> (&str, &str) {
     (&resource.group, &resource.plural)
 }
 
@@ -29,25 +31,137 @@ pub(super) fn is_namespace(resource: &ApiResource) -> bool {
     name(resource) == ("", "namespaces")
 }
 
-/// Events, which tell of objects that are gone.
-pub(super) fn expires(resource: &ApiResource) -> bool {
-    built_in(resource).is_some_and(|kind| kind.options().expires)
+pub(super) fn is_definition(resource: &ApiResource) -> bool {
+    name(resource) == ("apiextensions.k8s.io", "customresourcedefinitions")
 }
 
-/// Lower ones are created first: the namespace, then what pods and bindings refer to.
-pub(super) fn rank(resource: &ApiResource) -> usize {
-    match name(resource) {
-        ("", "namespaces") => 0,
-        ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => 2,
-        // Until its usage is counted, a quota refuses everything; and defaults are not for what had none.
-        ("", "resourcequotas" | "limitranges") => usize::MAX / 2,
-        _ if built_in(resource).is_some_and(|kind| kind.options().pod_spec_path.is_some()) => 2,
-        _ => 1,
+pub(super) fn is_custom(resource: &ApiResource) -> bool {
+    Catalog::newest().find(&resource.group, &resource.version, &resource.plural).is_none()
+}
+
+/// The name of the object of the kind `container` that takes this one with it when it is deleted.
+pub(super) fn container_of(
+    container: &ApiResource,
+    resource: &ApiResource,
+    namespace: &str,
+) -> Option<String> {
+    if is_namespace(container) {
+        Some(namespace.to_owned())
+    } else {
+        is_definition(container).then(|| format!("{}.{}", resource.plural, resource.group))
     }
 }
 
+/// Kinds in which the cluster notes its own state.
+pub(super) fn is_machinery(resource: &ApiResource) -> bool {
+    matches!(
+        name(resource),
+        ("", "nodes" | "events")
+            | ("coordination.k8s.io" | "events.k8s.io" | "scheduling.binnacle.dev", _)
+            | ("networking.k8s.io", "ipaddresses")
+            | ("certificates.k8s.io", "certificatesigningrequests")
+            | ("resource.k8s.io", "resourceslices")
+            | ("storage.k8s.io", "csinodes" | "csistoragecapacities" | "volumeattachments")
+    )
+}
+
+/// Whether its deletion takes data or other objects with it.
+pub(super) fn holds_data(resource: &ApiResource) -> bool {
+    is_definition(resource)
+        || matches!(name(resource), ("", "namespaces" | "persistentvolumeclaims" | "persistentvolumes"))
+}
+
+/// Whether a controller makes it, although it has no owner.
+pub(super) fn is_made_anew(resource: &ApiResource, object: &Value) -> bool {
+    let metadata = meta::of(object);
+    match name(resource) {
+        ("", "configmaps") => metadata.name() == "kube-root-ca.crt",
+        ("", "endpoints") => metadata.label("endpoints.kubernetes.io/managed-by").is_some(),
+        ("apiregistration.k8s.io", _) => {
+            metadata.label("kube-aggregator.kubernetes.io/automanaged").is_some()
+        }
+        _ => false,
+    }
+}
+
+/// The namespace and name of the Helm release that has made the object, or that it is a record of.
+pub(super) fn release_of<'a>(resource: &ApiResource, object: &'a Value) -> Option<(&'a str, &'a str)> {
+    let metadata = meta::of(object);
+    if is_release_record(resource, object) {
+        return Some((metadata.namespace(), metadata.label("name")?));
+    }
+    metadata
+        .annotation("meta.helm.sh/release-namespace")
+        .zip(metadata.annotation("meta.helm.sh/release-name"))
+}
+
+fn is_release_record(resource: &ApiResource, object: &Value) -> bool {
+    name(resource) == ("", "secrets") && Secret::of(object).type_() == "helm.sh/release.v1"
+}
+
+/// Helm marks the record of a release before it deletes anything, and with `--keep-history` keeps it.
+pub(super) fn is_uninstalled(resource: &ApiResource, object: &Value) -> bool {
+    is_release_record(resource, object)
+        && matches!(meta::of(object).label("status"), Some("uninstalling" | "uninstalled"))
+}
+
+pub(super) fn is_ending(resource: &ApiResource, object: &Value) -> bool {
+    meta::of(object).deletion_timestamp().is_some() || is_uninstalled(resource, object)
+}
+
+/// Whether an object that exists has nothing that its former version could destroy.
+pub(super) fn is_placeholder(resource: &ApiResource, object: &Value) -> bool {
+    let metadata = meta::of(object);
+    let is_bare = || {
+        let has_content = |field: &String| !["apiVersion", "kind", "metadata"].contains(&field.as_str());
+        !object.as_object().is_some_and(|members| members.keys().any(has_content))
+            && metadata.labels().chain(metadata.annotations()).next().is_none()
+    };
+    is_uninstalled(resource, object)
+        || name(resource) == ("", "serviceaccounts") && metadata.name() == "default" && is_bare()
+}
+
+/// The order of creation. Each waits for the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Definitions,
+    Namespaces,
+    /// What others refer to.
+    Plain,
+    Bindings,
+    /// These pods have what the limits gave them, and may be older than a quota.
+    Pods,
+    Limits,
+    /// Controllers and operators make pods for them, under the limits.
+    Workloads,
+    /// Their servers do not run yet, so they could refuse the others.
+    Webhooks,
+}
+
+pub(super) fn stage(resource: &ApiResource) -> Stage {
+    match name(resource) {
+        _ if is_definition(resource) => Stage::Definitions,
+        ("", "namespaces") => Stage::Namespaces,
+        ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => Stage::Bindings,
+        ("", "pods") => Stage::Pods,
+        ("", "resourcequotas" | "limitranges") => Stage::Limits,
+        ("admissionregistration.k8s.io" | "apiregistration.k8s.io", _) => Stage::Webhooks,
+        ("autoscaling", _) => Stage::Workloads,
+        _ if built_in(resource).is_none_or(|kind| kind.options().pod_spec_path.is_some()) => Stage::Workloads,
+        _ => Stage::Plain,
+    }
+}
+
+/// A quota holds only once a controller has written its status.
+pub(super) fn is_in_force(resource: &ApiResource, object: &Value) -> bool {
+    let quota = ResourceQuota::of(object);
+    name(resource) != ("", "resourcequotas")
+        || quota.spec().hard().is_empty()
+        || !quota.status().used().is_empty()
+}
+
 /// Why objects like this one come back only if they are asked for by name.
-pub(super) fn why_not(Former { resource, object, .. }: &Former<'_>) -> Option<&'static str> {
+pub(super) fn why_not(Former { resource, object, .. }: &Former) -> Option<&'static str> {
     const MADE_ANEW: &str = "their controller makes new ones";
     const FINISHED: &str = "they had finished, and would run again";
     let has_controller = meta::of(object).controller().is_some();
@@ -57,9 +171,7 @@ pub(super) fn why_not(Former { resource, object, .. }: &Former<'_>) -> Option<&'
             matches!(Pod::of(object).status().phase_enum(), PodPhase::Succeeded | PodPhase::Failed)
                 .then_some(FINISHED)
         }
-        ("", "endpoints") => {
-            Endpoints::of(object).metadata().label("endpoints.kubernetes.io/managed-by").map(|_| MADE_ANEW)
-        }
+        _ if is_made_anew(resource, object) => Some(MADE_ANEW),
         ("batch", "jobs") => {
             let mut conditions = Job::of(object).status().conditions().iter();
             conditions
@@ -69,6 +181,7 @@ pub(super) fn why_not(Former { resource, object, .. }: &Former<'_>) -> Option<&'
                 })
                 .then_some(FINISHED)
         }
+        ("networking.k8s.io", "ipaddresses") => Some("the API server makes new ones"),
         ("scheduling.binnacle.dev", "decisions") => Some("the scheduler decides anew"),
         _ => None,
     }
@@ -105,12 +218,12 @@ pub(super) fn detach(resource: &ApiResource, object: &mut Value) -> Option<Strin
 /// Gives a claim that has come back its volume, if that was retained for it. Returns what the user must know.
 pub(super) async fn reattach(
     client: &Client,
-    former: &Former<'_>,
+    former: &Former,
     now: &Value,
     is_dry_run: bool,
 ) -> Option<String> {
     let volume = PersistentVolumeClaim::of(&former.object).spec().volume_name();
-    if name(former.resource) != ("", "persistentvolumeclaims") || volume.is_empty() {
+    if name(&former.resource) != ("", "persistentvolumeclaims") || volume.is_empty() {
         return None;
     }
     let volumes = client.api("", "v1", "persistentvolumes");

@@ -1,20 +1,26 @@
-//! Reads the subresource `history` of objects. Not here: what comes back (plan.rs), and how (revive.rs).
+//! Reads the subresource `history` of objects. Not here: what has changed since a moment (window.rs).
 
-use anyhow::{Context as _, Result, bail};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::url;
 use apimachinery::views::View as _;
+use apimachinery::views::apiextensionsv1::CustomResourceDefinition;
 use apimachinery::views::metav1::APIResourceList;
 use apimachinery::{meta, time};
 use backup::Moment;
 use http::Method;
-use kubeclient::{ApiResource, Client};
+use kubeclient::{Api, ApiResource, Client};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::plan::Former;
 use super::{Action, Step, kinds};
 
-/// Changes of each deleted object that are asked for. Those before the last one are the steps of its deletion.
-const DELETION_STEPS_MAX: u32 = 10;
+/// For the controllers of the API server, and for that of quotas.
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Cluster {
     pub(super) client: Client,
@@ -23,18 +29,14 @@ pub struct Cluster {
     pub(super) namespace: String,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Answer {
     pub(super) items: Vec<Item>,
     pub(super) limits: Vec<String>,
-    #[serde(rename = "continue")]
-    rest: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct Item {
-    pub(super) namespace: String,
-    pub(super) name: String,
     /// Newest first.
     pub(super) changes: Vec<Change>,
 }
@@ -62,6 +64,36 @@ impl Cluster {
         let mut resources = client.served().await?.resources;
         resources.retain(|resource| resource.preferred && resource.has("get") && resource.has("create"));
         Ok(Cluster { client, resources, namespace })
+    }
+
+    /// Discovers the kinds again, until it has those of the definitions that exist.
+    pub(super) async fn wait_until_served(&mut self, definitions: &[Former]) -> Result<()> {
+        let deadline = Instant::now() + PATIENCE;
+        for former in definitions {
+            let spec = CustomResourceDefinition::of(&former.object).spec();
+            let is_expected = spec.versions().iter().any(|version| version.served())
+                && self.api(&former.resource, "").get_opt(former.meta().name()).await?.is_some();
+
+            while is_expected && self.named(spec.group(), spec.names().plural()).is_none() {
+                ensure!(
+                    Instant::now() < deadline,
+                    "{} is not served; repeat the command later",
+                    former.label()
+                );
+                tokio::time::sleep(POLL_PAUSE).await;
+                *self = Cluster::open(self.client.clone(), self.namespace.clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn named(&self, group: &str, plural: &str) -> Option<&ApiResource> {
+        self.resources.iter().find(|known| known.group == group && known.plural == plural)
+    }
+
+    pub(super) fn api(&self, resource: &ApiResource, namespace: &str) -> Api {
+        let api = self.client.api(&resource.group, &resource.version, &resource.plural);
+        if resource.namespaced { api.namespace(namespace) } else { api }
     }
 
     /// Takes what kubectl does: a plural, singular or short name or a kind, each with or without `.GROUP`.
@@ -103,7 +135,7 @@ impl Cluster {
 
     /// Newest first, and what the server could not see.
     pub(super) async fn steps(&self, kind: &str, name: &str, limit: u32) -> Result<(Vec<Step>, Vec<String>)> {
-        let Answer { items, limits, .. } = self.history(self.find(kind).await?, name, limit).await?;
+        let Answer { items, limits } = self.history(self.find(kind).await?, name, limit).await?;
         let text = |mut object: Value| {
             meta::of_mut(&mut object).set_managed_fields(Vec::new()).set_resource_version("");
             yaml::encode(&object)
@@ -122,7 +154,9 @@ impl Cluster {
         if !apimachinery::names::path_segment(name).is_empty() || name.is_empty() {
             bail!("{name:?} is no name of an object");
         }
-        let answer = self.ask(resource, self.namespace_of(resource), name, &format!("limit={limit}")).await;
+        // `namespaces/NAME/history` would be the resource `history` in that namespace.
+        let namespace = if kinds::is_namespace(resource) { name } else { self.namespace_of(resource) };
+        let answer = self.ask(resource, namespace, name, &format!("limit={limit}")).await;
         answer.map_err(|error| match error.downcast_ref::<kubeclient::Error>() {
             Some(refusal) if refusal.is_not_found() => {
                 anyhow::anyhow!(
@@ -135,37 +169,13 @@ impl Cluster {
     }
 
     /// An empty `namespace` means all of them.
-    pub(super) async fn deleted(
+    pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         resource: &ApiResource,
         namespace: &str,
-        prefix: &str,
-        since: Moment,
-    ) -> Result<Answer> {
-        let (revision, prefix) = (since.revision, escaped(prefix));
-        let time = since.time().map(|time| format!("&deletedSinceTime={time}")).unwrap_or_default();
-        let query =
-            format!("limit={DELETION_STEPS_MAX}&prefix={prefix}&deletedSinceRevision={revision}{time}");
-        let (mut all, mut next) = (Answer::default(), Some(String::new()));
-        while let Some(from) = next {
-            let query = format!("{query}&continue={}", escaped(&from));
-            let Answer { mut items, limits, rest } = self.ask(resource, namespace, "-", &query).await?;
-            // The versions before the last whole one would only take memory.
-            for Item { changes, .. } in &mut items {
-                let is_whole = |object: &Value| meta::of(object).deletion_timestamp().is_none();
-                let last = changes.iter().position(|change| change.object.as_ref().is_some_and(is_whole));
-                changes.truncate(last.map_or(usize::MAX, |last| last + 1));
-            }
-            all.items.extend(items);
-            all.limits.extend(limits);
-            next = rest;
-        }
-        Ok(all)
-    }
-
-    async fn ask(&self, resource: &ApiResource, namespace: &str, name: &str, query: &str) -> Result<Answer> {
-        // `namespaces/NAME/history` would be the resource `history` in that namespace.
-        let namespace = if kinds::is_namespace(resource) { name } else { namespace };
+        name: &str,
+        query: &str,
+    ) -> Result<T> {
         let path = format!("{}/{}/history?{query}", collection(resource, namespace), escaped(name));
         serde_json::from_value(self.client.request(Method::GET, &path, None).await?)
             .context("cannot read the history")
@@ -183,6 +193,6 @@ pub(super) fn collection(resource: &ApiResource, namespace: &str) -> String {
     }
 }
 
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     url::escape(text, &url::QUERY).to_string()
 }

@@ -1,9 +1,12 @@
-//! Decides which objects `undelete` brings back, and in which order.
+//! Compares a scope as it was at one moment with the present, and decides what is written, in which order.
 //!
-//! Invariants: an object is taken as it was before its deletion began. Dependents come before their owners, so that a
-//! controller finds and adopts them instead of making new ones. Not here: the writes (revive.rs).
+//! Invariants: an object is taken as it was at the moment, never while it was being deleted. Dependents come before
+//! their owners, so that a controller finds and adopts them instead of making new ones.
+//! Not here: the writes (revive.rs).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod owners;
+
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
@@ -11,92 +14,57 @@ use backup::Moment;
 use futures_util::{StreamExt as _, stream};
 use kubeclient::ApiResource;
 use serde_json::Value;
-use terminal::{printable, say};
 
-use super::objects::{Answer, Cluster, Item};
-use super::{Action, kinds, say_limits};
+use super::objects::{Answer, Cluster};
+use super::scope::{Scope, Subject};
+use super::window::{Past, Query, Window, label, last_life};
+use super::{content, kinds, moment, say_limits};
 
 /// Changes of a named object among which its last deletion is looked for.
 const CHANGES_MAX: u32 = 200;
-const KINDS_AT_ONCE: usize = 4;
+const READS_AT_ONCE: usize = 8;
+
+#[derive(Clone, Copy)]
+pub(super) enum Goal {
+    /// What was deleted after `since` exists again, also if it was created after it. What exists stays as it is.
+    Undelete { since: Option<Moment> },
+    /// Everything is as it was then.
+    Revert { to: Moment },
+}
 
 /// An object as it was.
-pub(super) struct Former<'a> {
-    pub(super) resource: &'a ApiResource,
+pub(super) struct Former {
+    pub(super) resource: ApiResource,
     pub(super) object: Value,
-    /// When its deletion began.
-    pub(super) began: Moment,
+    /// The change before which it was like that.
+    pub(super) before: Moment,
+    /// Whether it was changed again before it was deleted.
+    pub(super) is_outdated: bool,
     /// Whether the user asked for it by its name.
     pub(super) is_named: bool,
+    /// The object that has its name now.
+    pub(super) present: Option<Value>,
 }
 
 #[derive(Default)]
-pub(super) struct Plan<'a> {
-    pub(super) objects: Vec<Former<'a>>,
+pub(super) struct Plan {
+    pub(super) objects: Vec<Former>,
+    /// Whether objects that exist are changed.
+    pub(super) overwrites: bool,
+    /// Those that were created after the moment, and are to be deleted.
+    pub(super) surplus: Vec<Former>,
     /// The UIDs that owners have now, by their former ones, for those that exist.
     pub(super) living: BTreeMap<String, String>,
-    /// Objects or kinds that cannot come back, as was said.
-    pub(super) failed: usize,
-    limits: BTreeSet<String>,
+    /// Sentences about the plan, and about what it leaves out.
+    pub(super) notes: Vec<String>,
+    /// Sentences about objects that cannot come back.
+    pub(super) failures: Vec<String>,
 }
 
-pub(super) async fn make<'a>(
-    cluster: &'a Cluster,
-    kind: &str,
-    name: Option<&str>,
-    is_prefix: bool,
-    since: Option<Moment>,
-) -> Result<Plan<'a>> {
-    let resource = cluster.find(kind).await?;
-    let (mut plan, namespace) = (Plan::default(), cluster.namespace_of(resource));
-    match name.filter(|_| !is_prefix) {
-        Some(name) => plan.add_named(cluster, resource, name, since).await?,
-        None => {
-            let since =
-                since.context("without a whole name, say how far back: --since 10m, or --since-revision")?;
-            plan.add(resource, cluster.deleted(resource, namespace, name.unwrap_or_default(), since).await?);
-        }
-    }
-    let first = plan.objects.iter().map(|former| former.began.revision).min();
-    if let Some(since) = first.map(|revision| since.unwrap_or(Moment { revision, time_ms: 0 })) {
-        if kinds::is_namespace(resource) {
-            let names: Vec<String> =
-                plan.objects.iter().map(|former| former.meta().name().to_owned()).collect();
-            for name in names {
-                let contents = plan.search(cluster, &name, since, true).await?;
-                plan.objects.extend(contents);
-            }
-        } else {
-            let candidates = plan.search(cluster, namespace, since, false).await?;
-            plan.add_dependents(candidates);
-        }
-    }
-    say_limits(&Vec::from_iter(std::mem::take(&mut plan.limits)));
-    plan.leave_out(cluster).await?;
-    plan.sort();
-    Ok(plan)
-}
-
-impl<'a> Former<'a> {
-    /// The last life of the object; `None` if it was never deleted.
-    fn of(resource: &'a ApiResource, item: Item) -> Option<Result<Former<'a>, String>> {
-        let label = label(resource, &item.namespace, &item.name);
-        let mut changes = item.changes.into_iter().skip_while(|change| change.action != Action::Deleted);
-        let (mut began, mut last) = (changes.next()?.moment(), None);
-        for change in changes.take_while(|change| change.action != Action::Deleted) {
-            let moment = change.moment();
-            let Some(object) = change.object else {
-                return Some(Err(format!("{label}: FAILED: {}", change.error?)));
-            };
-            let is_ending = meta::of(&object).deletion_timestamp().is_some();
-            last = Some(object);
-            if !is_ending {
-                break;
-            }
-            began = moment;
-        }
-        let former = last.map(|object| Former { resource, object, began, is_named: false });
-        Some(former.ok_or_else(|| format!("{label}: FAILED: its last version is older than the history")))
+impl Former {
+    fn new(resource: &ApiResource, object: &Value, before: Moment) -> Former {
+        let (resource, object) = (resource.clone(), object.clone());
+        Former { resource, object, before, is_outdated: false, is_named: false, present: None }
     }
 
     pub(super) fn meta(&self) -> meta::Meta<'_> {
@@ -104,206 +72,217 @@ impl<'a> Former<'a> {
     }
 
     pub(super) fn label(&self) -> String {
-        label(self.resource, self.meta().namespace(), self.meta().name())
+        label(&self.resource, self.meta().namespace(), self.meta().name())
+    }
+
+    /// The fields in which `present` is not as it was.
+    pub(super) fn difference(&self, present: &Value) -> Option<String> {
+        content::difference(&self.resource, &self.object, present)
     }
 }
 
-fn label(resource: &ApiResource, namespace: &str, name: &str) -> String {
-    let kind = resource.kind.to_lowercase();
-    if namespace.is_empty() { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") }
-}
-
-impl<'a> Plan<'a> {
-    async fn add_named(
-        &mut self,
-        cluster: &Cluster,
-        resource: &'a ApiResource,
-        name: &str,
-        since: Option<Moment>,
-    ) -> Result<()> {
-        let Answer { items, limits, .. } = cluster.history(resource, name, CHANGES_MAX).await?;
-        let label = label(resource, cluster.namespace_of(resource), name);
-        let current = items.first().and_then(|item| item.changes.first()?.object.as_ref()).map(meta::of);
-        let (exists, is_ending) =
-            (current.is_some(), current.is_some_and(|now| now.deletion_timestamp().is_some()));
-        ensure!(!is_ending, "{label} is still being deleted; wait until it is gone");
-        // A namespace that is there again may still lack its contents.
-        ensure!(
-            !exists || kinds::is_namespace(resource),
-            "{label} exists; `history` shows its former versions"
-        );
-        let former = match items.into_iter().next().and_then(|item| Former::of(resource, item)) {
-            Some(Ok(former)) => former,
-            unknown => {
-                say_limits(&limits);
-                bail!(
-                    unknown
-                        .and_then(Result::err)
-                        .unwrap_or_else(|| format!("no deletion of {label} is known"))
-                );
-            }
+impl Plan {
+    pub(super) async fn make(cluster: &Cluster, scope: &Scope, goal: Goal) -> Result<Plan> {
+        let mut plan = match goal {
+            Goal::Undelete { since } => Plan::of_undelete(cluster, scope, since).await?,
+            Goal::Revert { to } => Plan::of_revert(cluster, scope, to).await?,
         };
-        let Moment { revision, time_ms } = former.began;
-        let is_earlier = |since: Moment| revision < since.revision || time_ms < since.time_ms;
-        ensure!(!since.is_some_and(is_earlier), "{label} was deleted before that, at {}", former.began);
-        self.objects.push(Former { is_named: true, ..former });
-        Ok(())
+        plan.leave_out_by_kind();
+        plan.read_present(cluster).await?;
+        plan.leave_out_by_owners(cluster).await?;
+        plan.sort();
+        Ok(plan)
     }
 
-    fn add(&mut self, resource: &'a ApiResource, answer: Answer) {
-        let found = self.formers(resource, answer, true);
-        self.objects.extend(found);
+    pub(super) fn take_missing_definitions(&mut self) -> Vec<Former> {
+        self.objects
+            .extract_if(.., |former| kinds::is_definition(&former.resource) && former.present.is_none())
+            .collect()
     }
 
-    /// `counts` says whether one that cannot be read is a failure.
-    fn formers(
-        &mut self,
-        resource: &'a ApiResource,
-        Answer { items, limits, .. }: Answer,
-        counts: bool,
-    ) -> Vec<Former<'a>> {
-        self.limits.extend(limits);
-        let mut found = Vec::new();
-        for former in items.into_iter().filter_map(|item| Former::of(resource, item)) {
-            match former {
-                Ok(former) => found.push(former),
-                Err(why) if counts => {
-                    say(&printable(&why));
-                    self.failed += 1;
-                }
-                Err(_) => {}
-            }
-        }
-        found
-    }
-
-    /// What was deleted in a namespace, or everywhere if it is empty. `needs_all`: all of it is to come back.
-    async fn search(
-        &mut self,
-        cluster: &'a Cluster,
-        namespace: &str,
-        since: Moment,
-        needs_all: bool,
-    ) -> Result<Vec<Former<'a>>> {
-        let is_searched = |resource: &&ApiResource| {
-            (resource.namespaced || namespace.is_empty()) && !kinds::expires(resource)
+    async fn of_undelete(cluster: &Cluster, scope: &Scope, since: Option<Moment>) -> Result<Plan> {
+        let mut plan = Plan::default();
+        let named = match &scope.subject {
+            Subject::Named(name) => Some(find_named(cluster, scope, name, since).await?),
+            _ => None,
         };
-        let ask = async |resource: &'a ApiResource| {
-            (resource, cluster.deleted(resource, namespace, "", since).await)
-        };
-        let mut answers =
-            stream::iter(cluster.resources.iter().filter(is_searched).map(ask)).buffered(KINDS_AT_ONCE);
-        let (mut found, mut closed) = (Vec::new(), Vec::new());
-        while let Some((resource, answer)) = answers.next().await {
-            match answer {
-                Ok(answer) => found.extend(self.formers(resource, answer, needs_all)),
-                Err(error) => match error.downcast_ref::<kubeclient::Error>() {
-                    Some(refusal) if refusal.is_forbidden() => closed.push(resource.plural.as_str()),
-                    // Of an aggregated API server, or in another store.
-                    Some(refusal) if refusal.is_not_found() => {}
-                    _ => return Err(error.context(format!("cannot read the history of {}", resource.plural))),
-                },
-            }
-        }
-        if !closed.is_empty() {
-            self.limits.insert(format!(
-                "You may not read the history of these, so none comes back: {}.",
-                closed.join(", ")
-            ));
-        }
-        found.retain(|former| former.began.revision >= since.revision);
-        Ok(found)
-    }
 
-    fn add_dependents(&mut self, candidates: Vec<Former<'a>>) {
-        let mut by_owner: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-        for (place, candidate) in candidates.iter().enumerate() {
-            for owner in candidate.meta().owner_references() {
-                by_owner.entry(owner.uid.to_owned()).or_default().push(place);
-            }
-        }
-        let mut candidates: Vec<Option<Former<'a>>> = candidates.into_iter().map(Some).collect();
-        let mut taken: BTreeSet<String> =
-            self.objects.iter().map(|former| former.meta().uid().to_owned()).collect();
-        let mut next = 0;
-        while let Some(owner) = self.objects.get(next) {
-            let dependents = by_owner.remove(owner.meta().uid()).unwrap_or_default();
-            let dependents = dependents.into_iter().filter_map(|place| candidates[place].take());
-            self.objects.extend(dependents.filter(|former| taken.insert(former.meta().uid().to_owned())));
-            next += 1;
-        }
-    }
-
-    /// Drops what a controller makes anew, and what the garbage collector would delete at once.
-    async fn leave_out(&mut self, cluster: &Cluster) -> Result<()> {
-        let planned: BTreeSet<String> =
-            self.objects.iter().map(|former| former.meta().uid().to_owned()).collect();
-        let mut counts: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-        let mut count =
-            |former: &Former<'a>, why| *counts.entry((&former.resource.plural, why)).or_default() += 1;
-        self.objects.retain(|former| {
-            kinds::why_not(former).filter(|_| !former.is_named).inspect(|why| count(former, *why)).is_none()
-        });
-        let mut asked = BTreeSet::new();
-        for former in &self.objects {
-            for owner in former
-                .meta()
-                .owner_references()
-                .filter(|owner| !planned.contains(owner.uid) && asked.insert(owner.uid))
-            {
-                let group = owner.api_version.rsplit_once('/').map_or("", |(group, _)| group);
-                let Some(resource) =
-                    cluster.resources.iter().find(|known| known.group == group && known.kind == owner.kind)
-                else {
-                    continue;
+        let moment = match since {
+            Some(since) => since,
+            None => {
+                let last = match &named {
+                    Some(named) => named.before,
+                    None => moment::last_deletion(cluster, scope).await?,
                 };
-                let api = cluster.client.api(group, &resource.version, &resource.plural);
-                let api = if resource.namespaced { api.namespace(former.meta().namespace()) } else { api };
-                let now = api
-                    .get_opt(owner.name)
-                    .await
-                    .with_context(|| format!("cannot read the owner of {}", former.label()))?;
-                self.living.extend(now.map(|now| (owner.uid.to_owned(), meta::of(&now).uid().to_owned())));
+                let beginning = moment::beginning(cluster, scope, last).await?;
+                plan.notes.extend(beginning.hint);
+                Moment { revision: beginning.moment.revision - 1, time_ms: 0 }
+            }
+        };
+
+        let only_deleted = !matches!(scope.subject, Subject::Release(_));
+        let window = scope.read(cluster, Query { only_deleted, ..Query::deletions(moment) }).await?;
+        plan.add(scope, &window, |past| as_deleted(past, window.since_revision, since.is_some()));
+
+        // The caller may lack the right to list its kind, or it was being deleted at the moment already.
+        if let Some(named) = named {
+            match plan.objects.iter_mut().find(|former| former.label() == named.label()) {
+                Some(former) => former.is_named = true,
+                None => plan.objects.push(named),
             }
         }
-        loop {
-            let kept: BTreeSet<String> =
-                self.objects.iter().map(|former| former.meta().uid().to_owned()).collect();
-            let is_there = |uid: &str| kept.contains(uid) || self.living.contains_key(uid);
-            let is_garbage = |former: &mut Former<'a>| {
-                let mut owners = former.meta().owner_references().peekable();
-                !former.is_named && owners.peek().is_some() && !owners.any(|owner| is_there(owner.uid))
-            };
-            let garbage: Vec<Former<'a>> = self.objects.extract_if(.., is_garbage).collect();
-            garbage.iter().for_each(|former| count(former, "their owners do not come back"));
-            if garbage.is_empty() {
-                break;
-            }
-        }
-        counts
-            .iter()
-            .for_each(|((plural, why), count)| say(&format!("{plural} ({count}): left out, because {why}")));
-        Ok(())
+        Ok(plan)
     }
 
-    fn sort(&mut self) {
-        let mut ranks: BTreeMap<String, usize> = self
+    async fn of_revert(cluster: &Cluster, scope: &Scope, to: Moment) -> Result<Plan> {
+        let window = scope.read(cluster, Query::changes(to)).await?;
+        // Otherwise an object whose past is not known could be taken for a new one, and be deleted.
+        if !window.limits.is_empty() || window.since_revision == 0 {
+            say_limits(&window.limits);
+            bail!(
+                "nothing was changed, because the history does not show all that has happened since that moment"
+            );
+        }
+
+        let mut plan = Plan { overwrites: true, ..Plan::default() };
+        let after = Moment { revision: window.since_revision + 1, time_ms: 0 };
+        plan.add(scope, &window, |past| match (past.existed, past.former()) {
+            (Some(false), _) => None,
+            _ if kinds::is_machinery(&past.resource) && past.resource != scope.resource => None,
+            (_, Some(object)) if kinds::is_ending(&past.resource, object) => None,
+            (_, Some(object)) => Some(Ok(Former::new(&past.resource, object, after))),
+            (_, None) => Some(Err("what it was then cannot be read")),
+        });
+
+        for past in window
             .objects
             .iter()
-            .map(|former| (former.meta().uid().to_owned(), kinds::rank(former.resource)))
-            .collect();
-        // Owners may form a circle, so this is not repeated until nothing changes.
-        for _ in 0..kinds::OWNERS_DEPTH_MAX {
-            for former in &self.objects {
-                let least = ranks[former.meta().uid()] + 1;
-                for owner in former.meta().owner_references() {
-                    // A namespace stays first.
-                    if let Some(rank) = ranks.get_mut(owner.uid).filter(|rank| **rank > 0) {
-                        *rank = least.max(*rank);
-                    }
-                }
+            .filter(|past| past.existed == Some(false) && scope.has(past) && past.is_of_users())
+        {
+            plan.surplus.extend(
+                past.changes[0].object.as_ref().map(|object| Former::new(&past.resource, object, after)),
+            );
+        }
+        Ok(plan)
+    }
+
+    /// Adds the objects of the scope and all that went with them. `pick` returns `None` for one that does not count.
+    fn add<'a>(
+        &mut self,
+        scope: &Scope,
+        window: &'a Window,
+        pick: impl Fn(&'a Past) -> Option<Result<Former, &'a str>>,
+    ) {
+        self.notes.extend(window.limits.iter().cloned());
+        if !window.forbidden.is_empty() {
+            let kinds = window.forbidden.join(", ");
+            self.notes.push(format!("You may not read the history of these, so none comes back: {kinds}."));
+        }
+        for (definition, count) in window.unserved.iter().filter(|(definition, _)| scope.may_have(definition))
+        {
+            self.notes.push(format!(
+                "{definition} ({count}): can be read once the definition is back: undelete crd {definition}"
+            ));
+        }
+
+        let mut others = Vec::new();
+        for past in &window.objects {
+            match (pick(past), scope.has(past)) {
+                (Some(Ok(former)), true) => self.objects.push(former),
+                (Some(Ok(former)), false) => others.push(former),
+                (Some(Err(why)), true) => self.failures.push(format!("{}: FAILED: {why}", past.label())),
+                _ => {}
             }
         }
-        self.objects.sort_by_key(|former| ranks[former.meta().uid()]);
+        self.add_dependents(others);
+    }
+
+    /// Drops what a controller makes anew.
+    fn leave_out_by_kind(&mut self) {
+        let mut counts = BTreeMap::<(String, &str), usize>::new();
+        self.objects.retain(|former| {
+            let Some(why) = kinds::why_not(former).filter(|_| !former.is_named) else { return true };
+            *counts.entry((former.resource.plural.clone(), why)).or_default() += 1;
+            false
+        });
+        if !self.overwrites {
+            self.note_left_out(counts);
+        }
+    }
+
+    fn note_left_out(&mut self, counts: BTreeMap<(String, &str), usize>) {
+        let sentence = |((plural, why), count)| format!("{plural} ({count}): left out, because {why}");
+        self.notes.extend(counts.into_iter().map(sentence));
+    }
+
+    async fn read_present(&mut self, cluster: &Cluster) -> Result<()> {
+        let read = async |former: &mut Former| {
+            let api = cluster.api(&former.resource, former.meta().namespace());
+            former.present = match api.get_opt(former.meta().name()).await {
+                // The creation shows whether it exists.
+                Err(error) if error.is_forbidden() => None,
+                found => found.with_context(|| format!("cannot read {}", former.label()))?,
+            };
+            anyhow::Ok(())
+        };
+        let outcomes: Vec<Result<()>> =
+            stream::iter(self.objects.iter_mut().map(read)).buffered(READS_AT_ONCE).collect().await;
+        outcomes.into_iter().collect()
+    }
+}
+
+/// The last deletion of the object that the user has named.
+async fn find_named(cluster: &Cluster, scope: &Scope, name: &str, since: Option<Moment>) -> Result<Former> {
+    let resource = &scope.resource;
+    let Answer { items, limits } = cluster.history(resource, name, CHANGES_MAX).await?;
+    let (label, changes) =
+        (label(resource, &scope.namespace, name), items.first().map_or(&[][..], |item| &item.changes));
+    let present = changes.first().and_then(|change| change.object.as_ref());
+    ensure!(
+        present.is_none_or(|present| meta::of(present).deletion_timestamp().is_none()),
+        "{label} is still being deleted; wait until it is gone"
+    );
+
+    // One that is there again may still lack its contents, or what an interrupted run has not reached.
+    let life = last_life(resource, changes);
+    let is_taken = |present: &&Value| match life {
+        _ if scope.has_many() || kinds::is_placeholder(resource, present) => false,
+        Some((_, Ok(former))) => content::difference(resource, former, present).is_some(),
+        _ => true,
+    };
+    ensure!(present.filter(is_taken).is_none(), "{label} exists; `history` shows its former versions");
+
+    let (began, object) = match life {
+        Some((began, Ok(object))) => (began, object),
+        unknown => {
+            say_limits(&limits);
+            match unknown {
+                Some((_, Err(why))) => bail!("{label}: FAILED: {why}"),
+                _ => bail!("no deletion of {label} is known"),
+            }
+        }
+    };
+    let is_earlier = |since: Moment| began.revision <= since.revision || began.time_ms < since.time_ms;
+    ensure!(!since.is_some_and(is_earlier), "{label} was deleted before that, at {began}");
+    Ok(Former { is_named: true, ..Former::new(resource, object, began) })
+}
+
+/// As it was at the moment. If `takes_later`, one that came later is taken as it was before its deletion began.
+fn as_deleted(past: &Past, since_revision: i64, takes_later: bool) -> Option<Result<Former, &str>> {
+    let (began, last) = last_life(&past.resource, &past.changes)?;
+    match past.former() {
+        Some(former) if kinds::is_ending(&past.resource, former) => {
+            let is_later_life = takes_later && began.revision > since_revision;
+            is_later_life.then(|| last.map(|last| Former::new(&past.resource, last, began)))
+        }
+        Some(former) => {
+            let is_outdated =
+                last.is_ok_and(|last| content::difference(&past.resource, former, last).is_some());
+            let before =
+                if is_outdated { Moment { revision: since_revision + 1, time_ms: 0 } } else { began };
+            Some(Ok(Former { is_outdated, ..Former::new(&past.resource, former, before) }))
+        }
+        None if past.existed == Some(false) && !takes_later => None,
+        None => Some(last.map(|last| Former::new(&past.resource, last, began))),
     }
 }
