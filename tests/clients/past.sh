@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of docs/guides/backup.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
+# The commands of docs/guides/{backup,undelete}.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
 # restore. Usage: past.sh BINNACLE FOLDER_OF_WEED FOLDER_OF_KUBECTL. Needs root: all of it runs in a network namespace
 # with only loopback, and ends with the script. Ends with a non-zero status at the first thing that does not work.
 set -euo pipefail
@@ -138,6 +138,8 @@ says aHVudGVyMg== field secret/password .data.word
 says registry field serviceaccount/default .imagePullSecrets
 says 'serverside-applied' settings blue
 eventually 'color: blue' jiang history configmap settings
+refuses 'rights reach back to the creation of the namespace' jiang revert configmaps --to "$before"
+says 'You may not read the history of these, so none comes back: .*secrets' jiang revert all --to-revision "$(revision)"
 
 step "doctor, verify, and the loss of the machine"
 eventually 'ok +m1: the last backup is [0-9]+ s old' binnacle doctor
@@ -148,6 +150,7 @@ says 'restored revision .* on trial' binnacle backup verify "${source[@]}"
 refuses 'SignatureDoesNotMatch' env AWS_SECRET_ACCESS_KEY=wrong binnacle backup list "${source[@]}"
 says 'goes on at revision 1000000' binnacle backup restore "${source[@]}" --time "$before" --dir restored
 refuses 'is not empty' binnacle backup restore "${source[@]}" --dir restored
+says 'deployment.apps/web' binnacle up --from s3://backups/prod --from-key-file backup.key --time "$before" -- kubectl -n shop get deployments -o name
 binnacle up --dir restored --status-page off >restored.log 2>&1 &
 eventually 'Ctrl-C stops' cat restored.log
 export KUBECONFIG=old.kubeconfig

@@ -70,6 +70,14 @@ const SUITES: &[Suite] = &[
                    tests/faults/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/faults/drills/scripts/* 1-40"#,
     },
     Suite {
+        name: "past",
+        about: "backups under mishaps of their target and clock, and undelete after each way of deleting",
+        script: r#"export PATH="$PWD/target/clients/helm/bin:$PWD/target/clients/bin:$PATH"
+                   tests/faults/past/backups.py target/debug/binnacle 1-100 --jobs 12
+                   WEED=$PWD/target/clients/seaweedfs/bin/weed tests/faults/past/backups.py target/debug/binnacle 1-8
+                   tests/faults/past/undeletes.py target/debug/binnacle 1-64"#,
+    },
+    Suite {
         name: "etcd-e2e",
         about: "etcd's own end-to-end tests of 3.4 and 3.6",
         script: "tests/clients/etcd-e2e/e2e-3.4.sh; tests/clients/etcd-e2e/common-3.6.sh",

@@ -1,0 +1,182 @@
+#!/usr/bin/env python3
+"""Fills namespaces by a seed, deletes in one of the ways that people do, and brings it back. Needs kubectl and helm.
+
+The law: the state at rest equals that before, but for the objects that the output names as different.
+"""
+
+import json
+import random
+import re
+import subprocess
+import time
+from collections import Counter
+from datetime import UTC, datetime
+from pathlib import Path
+
+import manifests
+from cluster import Cluster, Json
+from seeds import main, must, require, run, until
+
+KINDS = "all,configmaps,secrets,serviceaccounts,roles,rolebindings,networkpolicies,poddisruptionbudgets,widgets"
+
+
+def kubectl(line: str, *more: str, objects: list[Json] | None = None) -> str:
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    return must("kubectl", *line.split(), *more, stdin=listed)
+
+
+class Run:
+    def __init__(self, program: str, seed: int) -> None:
+        self.program, self.random = program, random.Random(seed)
+        self.has_backup = self.random.random() < 0.6
+        self.cluster = Cluster(program, *(["--backup-to=backup"] if self.has_backup else []))
+        self.files: list[Json] = []
+
+    def fill(self) -> None:
+        kubectl("create -f -", objects=[manifests.DEFINITION])
+        kubectl("wait --for=condition=Established crd/widgets.example.com")
+        for namespace in ("bank", "shop"):
+            self.files = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
+            self.files += manifests.limits(self.random, namespace)
+            kubectl("create -f -", objects=self.files)
+            kubectl(f"-n {namespace} wait --for=create serviceaccount/default")
+
+            for name in ("web", "api")[: self.random.randint(1, 2)]:
+                objects = manifests.application(self.random, namespace, name)
+                kubectl(self.random.choice(["create -f -", "apply -f -", "apply --server-side -f -"]), objects=objects)
+                self.files += objects
+
+        for label, item in self.cluster.objects().items():
+            if label.startswith("widget "):
+                self.operate(item)
+        if self.random.random() < 0.5:
+            kubectl("-n shop set image deployment/web app=registry.example/app:2")
+            kubectl("-n shop patch serviceaccount default -p", '{"imagePullSecrets": [{"name": "registry"}]}')
+        kubectl("-n shop create configmap given-up")
+        kubectl("-n shop delete configmap given-up")
+
+    def operate(self, widget: Json) -> None:
+        """As an operator: a status, and a dependent."""
+        name, namespace, uid = (widget["metadata"][field] for field in ("name", "namespace", "uid"))
+        kubectl(
+            f"-n {namespace} patch widget {name} --subresource status --type merge -p",
+            json.dumps({"status": {"id": uid}}),
+        )
+        owner = {"apiVersion": "example.com/v1", "kind": "Widget", "name": name, "uid": uid, "controller": True}
+        metadata = {"name": f"of-{name}", "namespace": namespace, "ownerReferences": [owner]}
+        kubectl("create -f -", objects=[{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}])
+
+    def install_chart(self) -> None:
+        must("helm", "create", "chart")
+        role = {"apiVersion": f"{manifests.RBAC}/v1", "kind": "ClusterRole", "metadata": {"name": "of-chart"}}
+        Path("chart/templates/role.yaml").write_text(json.dumps(role))
+        must("helm", "install", "site", "chart", "-n", "shop", "--set", "ingress.enabled=true")
+        if self.random.random() < 0.5:
+            must("helm", "upgrade", "site", "chart", "-n", "shop", "--set", "replicaCount=2")
+
+    # The ways. Each returns the command that undoes it.
+
+    def namespace(self) -> str:
+        kubectl("delete namespace shop")
+        return "undelete namespace shop"
+
+    def folder(self) -> str:
+        self.random.shuffle(self.files)
+        kubectl("delete --ignore-not-found -f -", objects=self.files)
+        return "undelete namespace shop"
+
+    def deployment(self) -> str:
+        kubectl(f"-n shop delete deployment web --cascade={self.random.choice(['background', 'foreground'])}")
+        return "undelete deployment web -n shop"
+
+    def selector(self) -> str:
+        where = self.random.choice(["-n shop", "-A"])
+        kubectl(f"delete {KINDS} -l app=web {where}")
+        return f"undelete all -l app=web {where}"
+
+    def everything(self) -> str:
+        since = datetime.now(UTC).isoformat()
+        kubectl(f"-n shop delete {KINDS} --all")
+        return f"undelete all -n shop --since {since}"
+
+    def definition(self) -> str:
+        kubectl("delete crd widgets.example.com")
+        return "undelete crd widgets.example.com"
+
+    def release(self) -> str:
+        must("helm", "uninstall", "site", "-n", "shop", *self.random.choice([[], ["--keep-history"], ["--wait"]]))
+        return "undelete helm-release site -n shop"
+
+    def bad_day(self) -> str:
+        to = datetime.now(UTC).isoformat()
+        time.sleep(0.3)
+        kubectl("-n shop scale deployment web --replicas 5")
+        kubectl("-n shop label configmaps,secrets,services -l app=web touched=yes")
+        kubectl("-n shop create configmap later")
+        kubectl(
+            "delete -f -", objects=[self.random.choice([one for one in self.files[1:] if one["kind"] != "Deployment"])]
+        )
+        require(
+            "shop/later" in must(self.program, "history", "namespace", "shop", "--since", to), "history lacks a change"
+        )
+        return f"revert namespace shop --to {to}"
+
+    def forget(self) -> None:
+        """Afterwards only the backup has the past."""
+        revision = self.cluster.get("api/v1/namespaces")["metadata"]["resourceVersion"]
+        until("the backup", lambda: run(self.program, "backup", "verify", "backup", "--compare")[0])
+        must(self.program, "ctl", "compact", revision, "--physical", "--command-timeout=60s")
+        if self.random.random() < 0.5:
+            self.cluster.restart()
+
+    def interrupt(self, command: list[str]) -> str:
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            lines = [process.stdout.readline() for _ in range(self.random.randint(1, 12)) if process.stdout]
+            process.kill()
+        return "".join(lines)
+
+
+def generate(program: str, seed: int, counts: Counter[str]) -> None:
+    it = Run(program, seed)
+    ways = [it.namespace, it.folder, it.deployment, it.selector, it.everything, it.definition, it.release, it.bad_day]
+    way = ways[seed % len(ways)]
+    it.fill()
+    if way == it.release or way == it.namespace:
+        it.install_chart()
+    before = it.cluster.state_at_rest()
+
+    command = [program, *way().split()]
+    print(way.__name__, *command[1:])
+    damaged = it.cluster.state_at_rest()
+    require(damaged != before, "nothing was deleted")
+    if it.has_backup:
+        it.forget()
+
+    must(*command, "--dry-run")
+    require(it.cluster.state_at_rest() == damaged, "a dry run has changed something")
+    output = it.interrupt(command) if it.random.random() < 0.4 else ""
+    has_succeeded, rest = run(*command)
+    print(output, rest, sep="---\n")
+    require(has_succeeded or output and "FAILED" not in rest, "the command has failed")
+
+    output += rest
+    named = set(re.findall(r"^(\w+ \S+): .*(?:it differs in|without its)", output, re.MULTILINE))
+    # The command may take the deletions of a slow client for several.
+    for listed in re.findall(r"^Deleted shortly before.*?: (.*)\.$", rest, re.MULTILINE):
+        named |= set(listed.split(", ")) - {"configmap shop/given-up"}
+
+    def differences() -> list[str]:
+        after = it.cluster.state_at_rest()
+        labels = [label for label in before | after if before.get(label) != after.get(label) and label not in named]
+        return [f"{label}:\n  {before.get(label)}\n  {after.get(label)}" for label in labels]
+
+    # Controllers may pause before they are done.
+    remaining = differences() and differences() and differences()
+    require(not remaining, "not as before, and not named: " + "\n".join(remaining))
+    counts.update([way.__name__, *(f"differing {label.split()[0]}" for label in named)])
+    if way == it.release:
+        must("helm", "upgrade", "site", "chart", "-n", "shop")
+
+
+if __name__ == "__main__":
+    main(generate, __doc__)
