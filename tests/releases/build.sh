@@ -18,6 +18,9 @@ if [ ! -x "$folder/binnacle" ]; then
     find "$warm/deps" -name '*.d' \
       -exec sh -c 'for file; do cp -p "$file" "$file.own" && mv "$file.own" "$file"; done' sh {} +
   fi
+  # With the same profiles, both builds share the dependencies.
+  sed -i '/^\[profile/,$d' "$folder/source/Cargo.toml"
+  sed -n '/^\[profile/,$p' Cargo.toml >>"$folder/source/Cargo.toml"
   # Cargo would join the flags of this tree's .cargo/config.toml with those of the copy, and compile everything again.
   # With a test beside the binary it chooses the same features as for the suites.
   (cd "$folder/source" && RUSTFLAGS="--cfg tokio_unstable" CARGO_TARGET_DIR=target \
