@@ -68,9 +68,10 @@ def undocumented_variables() -> list[str]:
 
 
 def metrics(program: str, folder: str) -> str:
+    os.environ["KUBECONFIG"] = f"{folder}/data/admin.kubeconfig"
     output(program, "up", "--detach", "--dir", f"{folder}/data", "--backup-to", f"{folder}/backup")
     try:
-        of_api = output("kubectl", "--kubeconfig", f"{folder}/data/admin.kubeconfig", "get", "--raw", "/metrics")
+        of_api = output("kubectl", "get", "--raw", "/metrics")
         with urllib.request.urlopen("http://127.0.0.1:2379/metrics") as answer:
             of_store = answer.read().decode()
     finally:
