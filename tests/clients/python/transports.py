@@ -65,6 +65,7 @@ def odd_requests():
 
     for method, path in [
         ("DELETE", f"{MAPS}/a"),
+        ("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews"),
         ("PATCH", "/api/v1/configmaps/b"),
         ("GET", "/api/v1/configmaps/b"),
         ("POST", "/api/v1/configmaps"),

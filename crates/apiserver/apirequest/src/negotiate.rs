@@ -227,9 +227,14 @@ fn is_from_curl(headers: &HeaderMap) -> bool {
 
 /// Parses a body without checking its fields. Also returns warnings such as duplicate fields.
 pub fn decode(content_type: &str, body: &Bytes) -> Result<(Value, Vec<String>), Status> {
+    // Go reads `null` as a struct without fields.
+    let as_object = |(value, found)| match value {
+        Value::Null => (Value::Object(serde_json::Map::new()), found),
+        _ => (value, found),
+    };
     match content_type {
-        JSON => json::decode(body).map_err(|error| unrecognized("json", &error)),
-        YAML => yaml::decode(body).map_err(|error| unrecognized("yaml", &error)),
+        JSON => json::decode(body).map(as_object).map_err(|error| unrecognized("json", &error)),
+        YAML => yaml::decode(body).map(as_object).map_err(|error| unrecognized("yaml", &error)),
         PROTOBUF => {
             let value =
                 protobuf::decode_object(body).map_err(|error| Status::bad_request(error.to_string()))?;

@@ -12,7 +12,7 @@ use apimachinery::schema::Schema;
 use apimachinery::status::{FieldError, GroupKind, Path, Status};
 use apimachinery::structural::object::ReadError;
 use apimachinery::version::Release;
-use apimachinery::{Object, Value, json, managed_fields, meta, protobuf};
+use apimachinery::{Value, json, managed_fields, meta, protobuf};
 use apirequest::negotiate;
 use apirequest::options::FieldValidation;
 use bytes::Bytes;
@@ -123,9 +123,6 @@ pub(crate) fn read(
             400 => unrecognized(expected, &status.message, body),
             _ => status,
         })?;
-    if value.is_null() {
-        value = Value::Object(Object::new());
-    }
     check_type(expected, &value, body)?;
     managed_fields::keep_reset(&mut value);
     let refuse = |why: &dyn std::fmt::Display| {
