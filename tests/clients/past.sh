@@ -96,6 +96,16 @@ kubectl -n shop delete configmap settings
 refuses 'cannot create resource "configmaps"' jiang undelete configmap settings
 says '1 came back' binnacle undelete configmaps set --prefix --since 1h -n shop
 refuses 'configmap shop/settings exists' binnacle undelete configmap settings -n shop
+kubectl -n shop create secret generic mine --from-literal word=a
+kubectl -n shop create secret generic theirs --from-literal word=b
+kubectl -n shop create role one --verb get --resource secrets --resource-name mine
+kubectl -n shop create role make --verb create --resource secrets
+for role in one make; do kubectl -n shop create rolebinding $role --role $role --serviceaccount default:jiang; done
+kubectl -n shop delete secret mine theirs
+eventually '1 came back' jiang undelete secret mine
+refuses 'cannot get resource "secrets"' jiang undelete secret theirs
+says '"mine"' kubectl --kubeconfig jiang.kubeconfig get --raw '/api/v1/namespaces/shop/secrets/mine/history?changedSinceRevision=1'
+! grep -E 'theirs|password' last || fail "the right to one Secret shows others"
 
 step "undelete a Deployment with its ReplicaSets"
 kubectl -n shop delete deployment web --cascade=foreground

@@ -1,7 +1,7 @@
 //! The objects that have changed since a moment, each with what it was then, in one search of the past.
 //!
-//! Parameters: docs/guides/undelete.md, "The API". Invariant: an object is returned only if the caller may list its
-//! kind and get that kind's history. Rights in one namespace reach back only to its creation.
+//! Parameters: docs/guides/undelete.md, "The API". Invariant: an object is returned only if the caller may get its
+//! history, and list its kind or get the named one. Rights in one namespace reach back only to its creation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,6 +21,8 @@ use crate::past::{ChangedKey, KeyHistory, KeyWindow, WindowChanges};
 
 const SINCE_REVISION: &str = "changedSinceRevision";
 const SINCE_TIME: &str = "changedSinceTime";
+/// In the path of a request that names no object.
+const ANY_NAME: &str = "-";
 
 /// The objects that a request is about, and that its caller may see.
 #[derive(Default)]
@@ -33,6 +35,8 @@ struct Area {
     namespace: String,
     /// By the prefix of their keys.
     kinds: HashMap<String, Arc<Resource>>,
+    /// The prefix and the name of the object in the path, if the caller may read no other of its kind.
+    only: Option<(String, String)>,
     /// The prefixes of the other kinds that are served.
     others: Vec<String>,
     /// The plurals of those that the caller may not read.
@@ -159,20 +163,25 @@ impl Area {
                 continue;
             }
 
-            let may_read =
-                async |namespace| may_read(call, &resource.group, &resource.plural, namespace).await;
-            if !may_read("").await {
-                if created.is_none() || !resource.namespaced || !may_read(&area.namespace).await {
+            let mut reach = first_revision(call, &resource, "", created).await;
+            if reach.is_err() && is_own && call.name != ANY_NAME {
+                reach = first_revision(call, &resource, &call.name, created).await;
+                area.only = Some((prefix.clone(), call.name.clone()));
+            }
+            match reach {
+                Ok(first) => area.first_revision = area.first_revision.or(first),
+                // A tenant may ask for what is in its namespace without rights to the namespace itself.
+                Err(refusal) if is_own && prefix != *NAMESPACES.v1().storage_prefix => return Err(refusal),
+                Err(_) => {
                     area.closed.push(resource.plural.to_string());
                     area.others.push(prefix);
                     continue;
                 }
-                area.first_revision = created;
             }
             area.kinds.insert(prefix, if is_own { call.resource.clone() } else { resource });
         }
 
-        area.has_unserved = has_all_kinds && may_read(call, "*", "*", "").await;
+        area.has_unserved = has_all_kinds && authorize(call, "*", "*", "", "").await.is_ok();
         Ok(area)
     }
 
@@ -190,7 +199,9 @@ impl Area {
                 // In a namespace, only the namespace itself.
                 None => !resource.namespaced && self.has(item),
             };
-            return is_within.then_some(Place::Served(resource));
+            let name = item.rsplit('/').next().unwrap_or(item);
+            let is_hidden = self.only.as_ref().is_some_and(|(kind, only)| kind == prefix && only != name);
+            return (is_within && !is_hidden).then_some(Place::Served(resource));
         }
 
         let (prefix, item) =
@@ -218,17 +229,37 @@ fn stored_kinds(catalog: &Catalog) -> Vec<Arc<Resource>> {
     kinds.into_values().cloned().collect()
 }
 
-async fn may_read(call: &Call<'_>, api_group: &str, resource: &str, namespace: &str) -> bool {
-    let of_request = Attributes::of_request(call.request.caller(), call.request.info());
-    let past =
-        Attributes { api_group, resource, namespace, name: "", subresource: SUBRESOURCE, ..of_request };
-    let present = Attributes { verb: "list", subresource: "", ..past };
-
-    for attributes in [&past, &present] {
-        let decision = call.server.authorizer().decide(attributes).await;
-        if decision.or_refuse(attributes).is_err() {
-            return false;
+/// How far back the caller's rights reach: `None` is without a limit. `created` is the revision of the namespace.
+async fn first_revision(
+    call: &Call<'_>,
+    resource: &Resource,
+    name: &str,
+    created: Option<i64>,
+) -> Result<Option<i64>, Status> {
+    let (group, plural) = (&*resource.group, &*resource.plural);
+    match authorize(call, group, plural, "", name).await {
+        Ok(()) => Ok(None),
+        Err(refusal) if created.is_none() || !resource.namespaced => Err(refusal),
+        Err(_) => {
+            authorize(call, group, plural, &call.request.info().namespace, name).await.map(|()| created)
         }
     }
-    true
+}
+
+/// Without a name, for all objects of the kind.
+async fn authorize(
+    call: &Call<'_>,
+    api_group: &str,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<(), Status> {
+    let of_request = Attributes::of_request(call.request.caller(), call.request.info());
+    let past = Attributes { api_group, resource, namespace, name, subresource: SUBRESOURCE, ..of_request };
+    let present = Attributes { verb: if name.is_empty() { "list" } else { "get" }, subresource: "", ..past };
+
+    for attributes in [&past, &present] {
+        call.server.authorizer().decide(attributes).await.or_refuse(attributes)?;
+    }
+    Ok(())
 }
