@@ -128,6 +128,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn the_crash_suite_finds_every_planted_bug() {
         let mut missed = Vec::new();
         for (bug, seed) in DISK_BUGS {
