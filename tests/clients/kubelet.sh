@@ -39,7 +39,7 @@ ip address add $address/24 dev uplink
 ip link set uplink up
 
 step "binnacle up"
-"$binnacle" up --dir cluster --advertise $address --nodes 1 --status-page off >logs/binnacle.log 2>&1 &
+"$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
 export KUBECONFIG=$work/cluster/admin.kubeconfig
 until_it_works kubectl get --raw /readyz
 
@@ -61,10 +61,6 @@ read -ra kubelet < <(tail -1 logs/node-config.log)
 until_it_works kubectl wait --for=condition=Ready node/$node --timeout=1s
 [ "$(kubectl auth whoami --kubeconfig kubelet.kubeconfig -o 'jsonpath={.status.userInfo.username}')" = system:node:$node ] ||
   fail "the kubelet uses another identity"
-
-step "simulated pods live and end as real ones do"
-"$lives" "$name" $node node-1
-kubectl cordon node-1 >/dev/null
 
 step "a Deployment"
 cat >web.yaml <<END
@@ -168,4 +164,13 @@ if grep -E '"code":[45][0-9][0-9]' calls | grep -vE "$expected" >refused; then
   cut -c1-900 refused >&2
   fail "calls were refused"
 fi
+
+step "simulated pods live and end as real ones do"
+kubectl create -f - >/dev/null <<END
+apiVersion: v1
+kind: Node
+metadata: {name: simulated, annotations: {simulation.binnacle.dev/node: "true"}}
+END
+until_it_works kubectl wait --for=condition=Ready node/simulated --timeout=1s
+"$lives" "$name" $node simulated
 step "all of it worked"

@@ -42,6 +42,7 @@ public final class Suite {
   private static void lead(KubernetesClient client) throws Exception {
     var config =
         new LeaderElectionConfigBuilder()
+            .withName("suite")
             .withLock(new LeaseLock(NAMESPACE, "java", "first"))
             .withLeaseDuration(Duration.ofSeconds(60))
             .withRenewDeadline(Duration.ofSeconds(40))

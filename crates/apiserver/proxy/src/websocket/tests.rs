@@ -37,7 +37,9 @@ async fn a_command_gets_its_input_and_the_client_output_and_status() {
     }
     let (from_client, mut to_client) = tokio::io::split(kubelet);
     let mut reader = spdy::Reader::new(from_client);
-    // The reader skips the opened streams.
+    for id in [1, 3, 5, 7] {
+        assert_eq!(reader.next().await.unwrap(), Some(Event::Open(id)));
+    }
     assert_eq!(reader.next().await.unwrap(), Some(Event::Data(3, Bytes::from_static(b"typed"))));
     assert_eq!(reader.next().await.unwrap(), Some(Event::End(3)));
     to_client.write_all(&spdy::ping(2)).await.unwrap();

@@ -81,7 +81,8 @@ fn recreate_never_runs_two_templates_at_once() {
     cluster.create(Kind::Deployment, web).unwrap();
     cluster.settle();
     cluster.check_always(|cache: &Cache| {
-        let images = cache.all::<Pod>().map(|pod| pod.spec().containers().first().unwrap().image());
+        let running = cache.all::<Pod>().filter(|pod| !pod.is_finished());
+        let images = running.map(|pod| pod.spec().containers().first().unwrap().image());
         let images: std::collections::BTreeSet<&str> = images.collect();
         assert!(images.len() <= 1, "{images:?}");
     });
