@@ -55,7 +55,7 @@ def inside(generator: Generator, program: str, seed: int) -> None:
     counts: Counter[str] = Counter()
     try:
         generator(program, seed, counts)
-    except Violation as violation:
+    except (Violation, OSError) as violation:
         for log in sorted(Path().glob("*.log")):
             print(f"--- {log}", *log.read_text().splitlines()[-15:], sep="\n")
         sys.exit(f"VIOLATION: {violation}")

@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use http::Method;
 use kubeclient::{Client, DeleteOptions, Endpoint, Transport};
-use machines::ADVERTISE_PATH;
 use machines::network::{self, Host};
 use machines::record::Record;
 use machines::token::{self, JoinToken};
+use machines::{ADVERTISE_PATH, join};
 use serde::Deserialize;
 use statuspage::MEMBERS_PATH;
 use terminal::{printable, say};
@@ -185,7 +185,8 @@ async fn invite(cluster: &Cluster, uses: u8, ttl: Duration) -> Result<String> {
     let url = &reachable
         .context("other machines cannot reach this cluster; first: binnacle member advertise IP")?
         .api;
-    let authority = cluster.endpoint.ca_pem.clone().unwrap_or_default();
+    let trusted = cluster.endpoint.ca_pem.clone().unwrap_or_default();
+    let authority = join::authority_to_pin(url, trusted).await;
     Ok(join_command(&printable(url), &token::for_members(&cluster.client, &authority, uses, ttl).await?))
 }
 

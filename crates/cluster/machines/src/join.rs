@@ -133,6 +133,20 @@ impl Invitation {
     }
 }
 
+/// Of the CAs in `trusted_pem`, the one to pin. During a rotation the server shows the new one only once it has read
+/// its certificate again.
+pub async fn authority_to_pin(url: &str, trusted_pem: Vec<u8>) -> Vec<u8> {
+    let trusted = certificates::certificates(&trusted_pem).unwrap_or_default();
+    let Some((host, port)) = host_and_port(url).filter(|_| trusted.len() > 1) else { return trusted_pem };
+
+    let shown = timeout(CONNECT_TIMEOUT, handshake(host.trim_matches(['[', ']']), port)).await;
+    let Ok(Ok((_, chain))) = shown else { return trusted_pem };
+    match trusted.iter().find(|authority| chain.contains(authority)) {
+        Some(authority) => certificates::certificate_pem(authority).into_bytes(),
+        None => trusted_pem,
+    }
+}
+
 fn host_and_port(url: &str) -> Option<(String, u16)> {
     let rest = url.strip_prefix("https://").unwrap_or(url);
     let uri: Uri = format!("https://{rest}").parse().ok().filter(|_| !rest.contains("://"))?;
