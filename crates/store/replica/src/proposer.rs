@@ -64,6 +64,10 @@ pub struct Prepared {
     claim: Option<Claim>,
 }
 
+// As in 0.2.0. The holder can only drop the claim, so a panic leaves nothing half changed.
+impl std::panic::UnwindSafe for Prepared {}
+impl std::panic::RefUnwindSafe for Prepared {}
+
 /// A proposal on its way into this member's own log.
 pub(crate) struct Submitted<'a> {
     receiver: oneshot::Receiver<Outcome>,
