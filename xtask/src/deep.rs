@@ -74,7 +74,7 @@ const SUITES: &[Suite] = &[
         about: "backups under mishaps of their target and clock, and undelete after each way of deleting",
         script: r#"export PATH="$PWD/target/clients/helm/bin:$PWD/target/clients/bin:$PATH"
                    tests/faults/past/backups.py target/debug/binnacle 1-100 --jobs 12
-                   WEED=$PWD/target/clients/seaweedfs/bin/weed tests/faults/past/backups.py target/debug/binnacle 1-8
+                   WEED=$PWD/target/clients/seaweedfs/bin/weed tests/faults/past/backups.py target/debug/binnacle 1-8 --jobs 1
                    tests/faults/past/undeletes.py target/debug/binnacle 1-64"#,
     },
     Suite {
