@@ -1,6 +1,6 @@
 //! The metrics that Kubernetes' programs have in common, under the names that kube-prometheus reads.
 //!
-//! Source: k8s.io/component-base `metrics/prometheus`. Not here: the metrics of one program, and who may read them.
+//! Source: k8s.io/component-base `metrics/prometheus`. Not here: each program's own metrics, and authorization.
 
 // Only for the crates of this workspace.
 #![doc(hidden)]

@@ -54,7 +54,7 @@ pub async fn read(paths: &[PathBuf], context: Option<&str>, keeps_secrets: bool)
             let (objects, notes) =
                 match tokio::task::spawn_blocking(move || read_file(&path, keeps_secrets)).await?? {
                     Source::Objects(objects, notes) => (objects, notes),
-                    // A kubeconfig runs commands and calls servers, which nobody expects of a folder of manifests.
+                    // A kubeconfig can run commands and call servers, so the import uses only one that the user names.
                     Source::Cluster(_) if !is_named => {
                         (Vec::new(), vec![format!("left out: the kubeconfig {shown}")])
                     }

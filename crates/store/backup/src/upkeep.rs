@@ -37,7 +37,7 @@ const TRIAL_PERIOD_MAX: Duration = BASE_PERIOD_MAX;
 /// The files of the backup at the beginning of a round.
 struct Inventory {
     chain: Vec<Segment>,
-    /// Those that merged files cover.
+    /// The segments whose changes are also in a merged file.
     covered: Vec<Segment>,
     manifests: Vec<BaseFile>,
     /// Those whose manifests can be read.

@@ -51,9 +51,9 @@ pub(super) struct Plan {
     pub(super) objects: Vec<Former>,
     /// Whether objects that exist are changed.
     pub(super) overwrites: bool,
-    /// Those that were created after the moment, and are to be deleted.
+    /// The objects that were created after the moment, which `revert` deletes.
     pub(super) surplus: Vec<Former>,
-    /// The UIDs that owners have now, by their former ones, for those that exist.
+    /// The present UID of each owner that exists, by its former UID.
     pub(super) living: BTreeMap<String, String>,
     /// Sentences about the plan, and about what it leaves out.
     pub(super) notes: Vec<String>,

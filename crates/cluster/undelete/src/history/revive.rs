@@ -39,7 +39,7 @@ struct Reviver<'a> {
     overwrites: bool,
     /// The present UIDs by the former ones.
     uids: BTreeMap<String, String>,
-    /// Those that a dry run has not created.
+    /// The namespaces that a dry run would have created.
     imagined_namespaces: BTreeSet<String>,
 }
 

@@ -39,7 +39,7 @@ struct Area {
     only: Option<(String, String)>,
     /// The prefixes of the other kinds that are served.
     others: Vec<String>,
-    /// The plurals of those that the caller may not read.
+    /// The plurals of the kinds that the caller may not read.
     closed: Vec<String>,
     /// Whether the caller may know of objects whose definition is gone.
     has_unserved: bool,
