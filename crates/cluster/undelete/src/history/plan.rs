@@ -124,7 +124,7 @@ impl Plan {
         let window = scope.read(cluster, Query { only_deleted, ..Query::deletions(moment) }).await?;
         plan.add(scope, &window, |past| as_deleted(past, window.since_revision, since.is_some()));
 
-        // The caller may lack the right to list its kind, or it was being deleted at the moment already.
+        // The window lacks a named object that was being deleted at the moment already.
         if let Some(named) = named {
             match plan.objects.iter_mut().find(|former| former.label() == named.label()) {
                 Some(former) => former.is_named = true,

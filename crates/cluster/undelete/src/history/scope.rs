@@ -94,11 +94,8 @@ impl Scope {
     /// Reads the kind that was named alone, unless that is `all`.
     pub(super) async fn read_own_kind(&self, cluster: &Cluster, query: Query) -> Result<Window> {
         let has_all_kinds = matches!(self.subject, Subject::Selected { has_all_kinds: true, .. });
-        let name = match &self.subject {
-            Subject::Named(name) if !self.has_many() => name,
-            _ => ANY_NAME,
-        };
-        let area = Area { resource: &self.resource, name, namespace: &self.namespace, has_all_kinds };
+        let area =
+            Area { resource: &self.resource, name: ANY_NAME, namespace: &self.namespace, has_all_kinds };
         window::read(cluster, &area, query).await
     }
 
