@@ -59,7 +59,7 @@ pub struct Config {
     pub snapshot_count: u64,
     pub fsync: bool,
     pub wal_segment_size_bytes: u64,
-    /// Time between two transactions of the state file that wait for the disk.
+    /// Time between two transactions of the state file that wait for the disk. Under load, at most a second.
     pub state_sync_interval: Duration,
     /// redb's page cache.
     pub state_cache_size_bytes: usize,

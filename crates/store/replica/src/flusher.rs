@@ -25,6 +25,7 @@ use supervise::panic_text;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::config::STATE_SYNC_INTERVAL;
 use crate::environment::Latency;
 use crate::fatal::{Fatal, FatalReason};
 use crate::planted::{self, Bug};
@@ -47,6 +48,8 @@ const PORTION_ROWS_MAX: usize = 16_384;
 const PORTION_RUNS_MAX: usize = 128;
 /// Slices of a compaction that share a transaction while a defragmentation waits for it.
 const HURRIED_SLICES_MAX: usize = 64;
+/// More than the Leases of a few nodes come to in a minute.
+const AT_REST_BYTES_MAX: usize = 256 << 10;
 /// Between two looks at a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -71,6 +74,8 @@ struct Worker {
     written: Option<Position>,
     durable_written: bool,
     durable_at: Instant,
+    /// Of the rows since then.
+    unsynced_bytes: usize,
     flush_at: Instant,
     compacting: bool,
     /// Whether the last flush wrote all rows and no compaction has produced new ones since.
@@ -130,6 +135,7 @@ impl Worker {
             written,
             durable_at,
             durable_written: true,
+            unsynced_bytes: 0,
             flush_at: durable_at + pace.flush_interval,
             compacting: false,
             is_clean: false,
@@ -197,12 +203,21 @@ impl Worker {
         }
         let until = match self.durable_written {
             true => self.scrubber.due(),
-            false => Some(self.durable_at + self.pace.sync_interval),
+            false => Some(self.durable_at + self.sync_interval()),
         };
         match until {
             Some(until) => Wait::For(until.saturating_duration_since(Instant::now()).max(pause)),
             None => Wait::UntilChange,
         }
+    }
+
+    /// A longer interval than the usual one holds only for a member at rest: redb reuses no page before the sync, and
+    /// a start has to replay all that came after it.
+    fn sync_interval(&self) -> Duration {
+        if self.unsynced_bytes > AT_REST_BYTES_MAX {
+            return self.pace.sync_interval.min(STATE_SYNC_INTERVAL);
+        }
+        self.pace.sync_interval
     }
 
     /// Time until the next periodic flush, or the next slice of other work.
@@ -265,7 +280,7 @@ impl Worker {
         let deleted = self.may_compact() && self.compact_slices();
         if is_awaited || deleted || Instant::now() >= self.flush_at {
             // Deletions change many pages. The log, which may be on the same disk, waits less for small portions.
-            let durable = is_awaited || deleted || self.durable_at.elapsed() >= self.pace.sync_interval;
+            let durable = is_awaited || deleted || self.durable_at.elapsed() >= self.sync_interval();
             if !self.flush(durable) {
                 return false;
             }
@@ -323,8 +338,10 @@ impl Worker {
 
         let started = Instant::now();
         let _write = self.handle.counters.progress.begin();
+        let mut size_bytes = rows_size_bytes(&other_rows);
         let portions = records.chunks(PORTION_RUNS_MAX).map(|runs| {
             let rows: Vec<Row> = runs.iter().flat_map(PackedRows::rows).collect();
+            size_bytes += rows_size_bytes(&rows);
             self.defragmenter.flushed(&rows);
             if self.pace.compresses { compress(&rows) } else { rows }
         });
@@ -333,6 +350,7 @@ impl Worker {
             return false;
         }
 
+        self.unsynced_bytes = if durable { 0 } else { self.unsynced_bytes + size_bytes };
         self.count(durable, started.elapsed(), count);
         self.release(&records, &file);
         self.committed(position, &file, durable);
@@ -402,6 +420,14 @@ impl Worker {
 
 fn row_count(records: &[PackedRows]) -> usize {
     records.iter().map(|packed| packed.rows().len()).sum()
+}
+
+fn rows_size_bytes(rows: &[Row]) -> usize {
+    let value_bytes = |row: &Row| match row {
+        Row::Record(_, value) | Row::Meta(_, value) => value.len(),
+        Row::DeleteRecord(_) | Row::DeleteMeta(_) => 0,
+    };
+    rows.iter().map(|row| size_of::<Row>() + value_bytes(row)).sum()
 }
 
 pub(crate) fn last_record(rows: &[Row]) -> Option<Revision> {
