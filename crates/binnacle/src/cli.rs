@@ -6,6 +6,7 @@
 
 mod clusters;
 mod explain;
+pub(crate) mod node;
 pub(crate) mod past;
 pub(crate) mod rehearsal;
 pub(crate) mod repair;
@@ -33,6 +34,7 @@ Start here:
   binnacle up -- COMMAND      A fresh one for as long as the command runs
   binnacle local-cluster      Three members that survive the loss of one
   binnacle up --advertise IP  The first of several machines; it prints the command for the others
+  binnacle up --with-node     A control plane that also runs containers on this machine; needs root
   binnacle top                What runs in them, live
   binnacle help up            The flags of a command
 
@@ -66,8 +68,10 @@ pub(crate) enum Command {
     Kubeconfig(Kubeconfig),
     /// List and remove the machines of a control plane, and make tokens with which more of them join
     Member(Member),
-    /// Print a script that prepares a machine's kubelet for joining the cluster: `binnacle node-config | ssh NODE sh`
-    NodeConfig(NodeConfig),
+    /// Make this machine a node that runs containers: configures and supervises containerd, kubelet and kube-proxy
+    Node(node::Node),
+    /// Print a script that prepares a kubelet which you run yourself: `binnacle node-config | ssh NODE sh`
+    NodeConfig(node::NodeConfig),
     /// Compare the members' data and settings, check disks, clocks, certificates and webhooks, and say what to do
     Doctor(Doctor),
     /// After the loss of most members: make this machine's stopped member a cluster of one. Says first what may be lost
@@ -174,12 +178,17 @@ pub(crate) struct Up {
     /// For --join, as printed by `up --advertise` or `member token`. The program takes it out of its command line
     #[arg(long, env = machines::token::VARIABLE, hide_env_values = true)]
     pub(crate) token: Option<String>,
+    /// Also be a node that runs containers, as with `binnacle node`. Without --advertise, the member advertises the
+    /// address of the default route. `--with-node=false` ends it
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_possible_values = true, conflicts_with_all = ["temporary", "command", "from"])]
+    pub(crate) with_node: Option<bool>,
     /// Encrypt Secrets in the store, with a key in the folder. Members that join later get the key
     #[arg(long)]
     pub(crate) encrypt_secrets: bool,
     #[command(flatten)]
     pub(crate) backup: past::BackupFlags,
-    /// YAML file with flags of the parts, in the sections apiserver, store, scheduler and controllers
+    /// YAML file with flags of the parts, in the sections apiserver, store, scheduler, controllers and nodes
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// More names and addresses by which clients reach the API server, for its certificate
@@ -315,7 +324,7 @@ pub(crate) enum MemberAction {
         #[arg(long, default_value = "24h", value_parser = duration::parse)]
         ttl: Duration,
     },
-    /// End a token of `member token` or `node-config` before its time
+    /// End a token of `member token`, `node token` or `node-config` before its time
     Revoke {
         /// The token, or its first six characters
         token: String,
@@ -358,18 +367,6 @@ pub(crate) struct MemberProcess {
     pub(crate) service_cluster_ip_range: ServiceRanges,
     #[arg(long, hide = true, default_value = "*", allow_hyphen_values = true)]
     pub(crate) controllers: controllers::Selection,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct NodeConfig {
-    #[command(flatten)]
-    pub(crate) access: Access,
-    /// The folder on the node into which the script writes
-    #[arg(long, default_value = "/etc/kubernetes")]
-    pub(crate) dir: String,
-    /// How long nodes can join with the script
-    #[arg(long, default_value = "24h", value_parser = duration::parse)]
-    pub(crate) ttl: Duration,
 }
 
 #[derive(Debug, Args)]

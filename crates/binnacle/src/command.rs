@@ -41,9 +41,12 @@ pub fn main() -> ExitCode {
         }
         error.exit()
     });
-    if let Command::Up(options) = &cli.command
-        && let Some(token) = &options.token
-    {
+    let token = match &cli.command {
+        Command::Up(options) => options.token.as_ref(),
+        Command::Node(options) => options.flags.token.as_ref(),
+        _ => None,
+    };
+    if let Some(token) = token {
         machines::token::hide(token, &words);
     }
     match cli.command {
@@ -69,6 +72,7 @@ pub fn main() -> ExitCode {
             serve(member::run(options))
         }
         Command::Member(options) => block_on(commands::member::run(options)),
+        Command::Node(options) => block_on(commands::node::run(options)),
         Command::NodeConfig(options) => block_on(node_config::run(options)),
         Command::Doctor(options) => block_on(doctor::run(options)),
         Command::Recover(options) => block_on(up::repair::recover(options)),

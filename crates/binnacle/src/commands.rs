@@ -9,6 +9,7 @@ pub(crate) mod kubeconfig;
 pub(crate) mod local_cluster;
 pub(crate) mod manual;
 pub(crate) mod member;
+pub(crate) mod node;
 pub(crate) mod node_config;
 pub(crate) mod offline;
 pub(crate) mod recover;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail};
 use apimachinery::version::Release;
 use machines::agreed::Agreed;
+use machines::nodes::Features;
 use serde_json::{Map, Value};
 use tracing::warn;
 
@@ -109,6 +110,7 @@ pub(crate) struct Parts {
     /// The flags of its port of metrics and health, if they ask for one.
     pub(crate) scheduler_port: Option<component::Common>,
     pub(crate) controllers: controllers::command::Options,
+    pub(crate) nodes: Features,
 }
 
 impl Parts {
@@ -125,6 +127,7 @@ impl Parts {
             scheduler: scheduler::Settings::default(),
             scheduler_port: None,
             controllers: controllers::command::Options::default(),
+            nodes: Features::default(),
         }
     }
 
@@ -182,7 +185,10 @@ impl Parts {
                 "store" => parts.read_store(&flags),
                 "scheduler" => parts.read_scheduler(&flags),
                 "controllers" => parts.read_controllers(&flags),
-                _ => Err(anyhow!("no such section; there are apiserver, store, scheduler and controllers")),
+                "nodes" => parts.read_nodes(&flags),
+                _ => Err(anyhow!(
+                    "no such section; there are apiserver, store, scheduler, controllers and nodes"
+                )),
             };
             read.context(section)?;
         }
@@ -220,6 +226,19 @@ impl Parts {
         let arguments = arguments(&joined(flags), OF_CLIENTS)?;
         self.controllers = controllers::command::parse_options(arguments).map_err(usage)?;
         check_port(flags, self.controllers.port.is_some())
+    }
+
+    fn read_nodes(&mut self, flags: &[Flag]) -> Result<()> {
+        for Flag { name, values } in flags {
+            let feature = match name.as_str() {
+                "network" => &mut self.nodes.network,
+                "kube-proxy" => &mut self.nodes.kube_proxy,
+                "dns" => &mut self.nodes.dns,
+                _ => bail!("no such setting: {name}; there are network, kube-proxy and dns"),
+            };
+            *feature = values.join(",").parse().map_err(|_| anyhow!("{name} must be true or false"))?;
+        }
+        Ok(())
     }
 }
 
@@ -347,6 +366,8 @@ mod tests {
             ("scheduler: {leader-elect-lease-duration: 1s}", "scheduler: the lease duration must be longer"),
             ("controllers: {kubeconfig: a}", "controllers: kubeconfig cannot be set here"),
             ("controllers: {cluster-cidr: a}", "controllers: invalid value 'a' for '--cluster-cidr"),
+            ("nodes: {proxy: false}", "nodes: no such setting: proxy"),
+            ("nodes: {dns: flannel}", "nodes: dns must be true or false"),
             ("store: {}\nstore: {}", "line 2: key \"store\" already set in map"),
         ] {
             let error = parse(text).err().unwrap();

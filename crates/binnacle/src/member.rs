@@ -79,6 +79,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         backup: crate::member::past::remembered(&pki)?,
         advertised: None,
         has_joined: false,
+        is_only_member: false,
         encrypts_secrets: false,
         parts: Parts::of(options.emulated_version),
         rehearsal: Default::default(),
@@ -175,9 +176,12 @@ impl Running {
             pki: pki.clone(),
             store: watch::Sender::new(own_store(&plan, certificates)),
             changes: Changes::default(),
+            manifest_errors: watch::Sender::default(),
+            cluster_id: Default::default(),
         };
         api.serve_history(Box::new(crate::member::past::OwnHistory(roster.past.history().clone())));
         let live = Live::new(plan.clone(), controllers, service.mount(&api), &api, &serving);
+        live.count_members()?;
         let api_ended = supervise::Tasks::new("member").spawn_with_result("API server", {
             // If the API server ends, the drop guard stops the other parts.
             let (api, serving, ended) = (api.clone(), serving.clone(), ended.clone());
@@ -251,6 +255,8 @@ fn setup(plan: &Plan) -> Setup {
         encryption_file: plan.parts.apiserver.encryption_file.clone(),
         release: plan.parts.release,
         service_ranges: plan.service_ranges.clone(),
+        pod_ranges: plan.pod_ranges().all(),
+        node_features: plan.parts.nodes,
         simulated_nodes: plan.simulated_nodes,
         settings_in_use: plan.settings_in_use(),
         given_settings: plan.given_settings(),

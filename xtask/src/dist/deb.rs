@@ -10,8 +10,9 @@ use super::program::Program;
 use super::tree::{Archive, Tree};
 
 /// Systemd units, their user account, and their settings.
-pub(super) const CONFIGURATION: [(&str, &str); 5] = [
+pub(super) const CONFIGURATION: [(&str, &str); 6] = [
     ("usr/lib/systemd/system/binnacle.service", include_str!("../../packaging/binnacle.service")),
+    ("usr/lib/systemd/system/binnacle-node.service", include_str!("../../packaging/binnacle-node.service")),
     ("usr/lib/systemd/system/binnacle-store.service", include_str!("../../packaging/binnacle-store.service")),
     ("usr/lib/sysusers.d/binnacle.conf", include_str!("../../packaging/sysusers.conf")),
     ("etc/default/binnacle", include_str!("../../packaging/binnacle.default")),

@@ -54,6 +54,8 @@ struct Record {
     policy: Option<Arc<Policy>>,
     /// A routine request, which is not recorded if it succeeds.
     is_quiet: bool,
+    /// Left out if `MANIFESTS` succeeds with it.
+    is_quiet_read: bool,
 }
 
 impl Audit {
@@ -84,9 +86,13 @@ impl Audit {
             sinks: self.sinks.clone(),
             policy: self.policy.as_ref().map(ReloadingFile::get),
             is_quiet: !self.routine && is_routine(info),
+            is_quiet_read: !self.routine && info.verb == "get",
         }))
     }
 }
+
+/// The part of `up` that keeps the objects of the folder `manifests`, and reads each of them again and again.
+const MANIFESTS: &str = "system:binnacle:manifests";
 
 /// Requests by which control plane components show that they are alive and what they have done.
 fn is_routine(info: &RequestInfo) -> bool {
@@ -95,6 +101,7 @@ fn is_routine(info: &RequestInfo) -> bool {
         ("coordination.k8s.io", "leases", "") => matches!(info.verb.as_str(), "get" | "update" | "patch"),
         ("", "nodes", "status") => matches!(info.verb.as_str(), "update" | "patch"),
         ("", "nodes", "") => info.verb == "get",
+        ("", "", "") => info.verb == "get" && ["/readyz", "/binnacle/v1/node"].contains(&info.path.as_str()),
         ("" | "events.k8s.io", "events", "") | ("scheduling.binnacle.dev", "decisions", "") => {
             matches!(info.verb.as_str(), "create" | "update" | "patch")
         }
@@ -247,9 +254,10 @@ impl Context {
         let is_quiet = {
             let mut state = self.0.state.lock();
             state.closed = true;
-            let by_component = state.impersonated.is_none()
-                && state.caller.as_ref().is_some_and(|caller| is_component(caller));
-            self.0.is_quiet && by_component && code.is_success()
+            let caller = state.caller.as_ref().filter(|_| state.impersonated.is_none() && code.is_success());
+            caller.is_some_and(|caller| {
+                self.0.is_quiet && is_component(caller) || self.0.is_quiet_read && caller.name == MANIFESTS
+            })
         };
         if !is_quiet {
             self.emit(stage, Some(code)).await;

@@ -5,6 +5,7 @@
 
 mod agreement;
 mod machine;
+mod nodes;
 mod quorum;
 
 use anyhow::{Context as _, Result, bail};
@@ -90,6 +91,9 @@ async fn examine(cluster: &Cluster, Members { own, members, .. }: &Members) -> V
     }
     findings.extend(agreement::check(members, &answered));
     findings.extend(machine::check(&answered));
+    if members.iter().any(|member| member.leader) {
+        findings.extend(nodes::check(&cluster.client).await);
+    }
     findings
 }
 

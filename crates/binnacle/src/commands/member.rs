@@ -105,6 +105,19 @@ impl Cluster {
         }
         Ok(members)
     }
+
+    /// The URL at which other machines join, and the CA by which they recognize it.
+    pub(super) async fn entrance(&self) -> Result<(String, Vec<u8>)> {
+        let Members { own, members, .. } = self.members().await?;
+        let reachable = members.into_iter().find(|member| member.name == own && !member.api.is_empty());
+        let url = reachable
+            .context("other machines cannot reach this cluster; first: binnacle member advertise IP")?
+            .api;
+
+        let trusted = self.endpoint.ca_pem.clone().unwrap_or_default();
+        let authority = join::authority_to_pin(&url, trusted).await;
+        Ok((url, authority))
+    }
 }
 
 pub(crate) async fn run(options: cli::Member) -> Result<()> {
@@ -180,14 +193,8 @@ async fn is_on_this_machine(api_url: &str) -> bool {
 
 /// Returns the command for other machines.
 async fn invite(cluster: &Cluster, uses: u8, ttl: Duration) -> Result<String> {
-    let Members { own, members, .. } = cluster.members().await?;
-    let reachable = members.iter().find(|member| member.name == own && !member.api.is_empty());
-    let url = &reachable
-        .context("other machines cannot reach this cluster; first: binnacle member advertise IP")?
-        .api;
-    let trusted = cluster.endpoint.ca_pem.clone().unwrap_or_default();
-    let authority = join::authority_to_pin(url, trusted).await;
-    Ok(join_command(&printable(url), &token::for_members(&cluster.client, &authority, uses, ttl).await?))
+    let (url, authority) = cluster.entrance().await?;
+    Ok(join_command(&printable(&url), &token::for_members(&cluster.client, &authority, uses, ttl).await?))
 }
 
 /// The lines that show a command with a `FIRST_TOKEN`.

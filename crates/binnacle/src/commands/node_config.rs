@@ -1,6 +1,7 @@
 //! `binnacle node-config`: a shell script that writes the files with which a kubelet joins.
 //!
-//! A kubelet knows one server. With several members, that is a TCP proxy on the node.
+//! A kubelet knows one server. With several members, that is `binnacle node proxy`. The script can be run again: it
+//! keeps the user's `kubelet.yaml`, and the kubelet's certificate unless the CA has changed.
 
 use anyhow::{Context as _, Result, ensure};
 use kubeclient::{Credentials, KubeConfig};
@@ -9,10 +10,8 @@ use serde_json::json;
 use terminal::{quoted, say};
 
 use super::member::Cluster;
-use crate::cli::NodeConfig;
+use crate::cli::node::NodeConfig;
 
-/// Not 6443, so that a machine can be a member and a node.
-const PROXY: &str = "127.0.0.1:6442";
 /// client-go notices a connection to a lost machine after 45 s, and a node counts as lost after 50.
 const QUICK_PINGS: &str = "HTTP2_READ_IDLE_TIMEOUT_SECONDS=5 HTTP2_PING_TIMEOUT_SECONDS=5";
 
@@ -26,11 +25,13 @@ pub(crate) async fn run(options: NodeConfig) -> Result<()> {
     let server = match servers[..] {
         [] => cluster.endpoint.servers.first().cloned().unwrap_or_default(),
         [only] => only.to_owned(),
-        _ => format!("https://{PROXY}"),
+        _ => format!("https://{}", node::proxy::ADDRESS),
     };
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter);
+    ensure!(server.chars().all(is_plain), "{server:?} cannot be the server of a kubelet");
     let authority = cluster.endpoint.ca_pem.as_deref().context("the kubeconfig has no CA certificate")?;
     let mut kubeconfig = KubeConfig::default();
-    let token = token::for_nodes(&cluster.client, options.ttl).await?;
+    let token = token::for_kubelets(&cluster.client, options.ttl).await?;
     kubeconfig.add_context(
         "bootstrap",
         kubeclient::Cluster::embedded(&server, authority),
@@ -56,21 +57,26 @@ pub(crate) async fn run(options: NodeConfig) -> Result<()> {
         quoted(&format!("{dir}/")),
         quoted(&authority)
     ));
-    for (name, text) in [
-        ("ca.crt", authority.into_owned()),
-        ("bootstrap.kubeconfig", kubeconfig.to_yaml()),
-        ("kubelet.yaml", kubelet),
-    ] {
+    let has_proxy = servers.len() > 1;
+    say(&format!(
+        "if [ -e kubelet.kubeconfig ] && ! grep -qF {} kubelet.kubeconfig; then\n  \
+         sed -i {} kubelet.kubeconfig\n  \
+         echo 'The server has changed. Restart the kubelet; its pods go on'\nfi",
+        quoted(&format!("server: {server}")),
+        quoted(&format!("s|^\\( *server: \\).*|\\1{server}|"))
+    ));
+    for (name, text) in [("ca.crt", authority.into_owned()), ("bootstrap.kubeconfig", kubeconfig.to_yaml())] {
         say(&format!("printf %s {} >{}", quoted(&text), path(name)));
     }
+    say(&format!("[ -s kubelet.yaml ] || printf %s {} >{}", quoted(&kubelet), path("kubelet.yaml")));
+
     let tell = |line: &str| say(&format!("echo {}", quoted(line)));
     tell("Run on this node, each as a service:");
-    let has_proxy = servers.len() > 1;
     if has_proxy {
-        let endpoints = servers.join(",");
         tell(&format!(
-            "  binnacle store gateway start --listen-addr {PROXY} --retry-delay 10s --endpoints {}",
-            quoted(&endpoints)
+            "  binnacle node proxy --members {} --ca-file {}",
+            quoted(&servers.join(",")),
+            path("ca.crt")
         ));
     }
     tell(&format!(

@@ -7,6 +7,8 @@ mod changes;
 mod checks;
 mod flags;
 mod joining;
+mod manifests;
+mod own_node;
 mod recording;
 pub(crate) mod repair;
 mod temporary;
@@ -106,14 +108,20 @@ async fn serve(mut options: Up) -> Result<ExitCode> {
             "Ctrl-C stops it and keeps the data"
         });
     }
-    tokio::select! {
-        biased; // a signal also cancels `member.ended`
-        () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
-        () = started.member.ended.cancelled() => {}
-        () = keep_kubeconfig(&started) => {}
-        () = recording::keep(&started) => {}
-        () = changes::serve(&started) => {}
-    }
+    let ending = CancellationToken::new();
+    let serving = async {
+        tokio::select! {
+            biased; // a signal also cancels `member.ended`
+            () = stop.wait() => say("stopping; Ctrl-C once more ends it at once"),
+            () = started.member.ended.cancelled() => {}
+            () = keep_kubeconfig(&started) => {}
+            () = recording::keep(&started) => {}
+            () = changes::serve(&started) => {}
+            () = manifests::keep(&started) => {}
+        }
+        ending.cancel();
+    };
+    tokio::join!(serving, own_node::run(&started, began, &ending));
     finish(started, temporary.is_some(), &options.dir).await?;
     Ok(ExitCode::SUCCESS)
 }
@@ -137,6 +145,11 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     let mut parts = flags.parts(&known.as_ref().map(Record::inherited).unwrap_or_default())?;
     let rehearsal = Rehearsal::prepare(options, &parts, &stop).await?;
     let invitation = joining::invitation(options, known.as_ref(), &mut flags).await?;
+
+    if flags.with_node && !earlier.with_node {
+        ensure!(!rehearsal.is_copy(), "--with-node: this cluster is a copy, whose pods must not run");
+        own_node::prepare(&mut flags, &parts, invitation.as_ref()).await?;
+    }
 
     let remembered = known.as_ref().filter(|_| flags.advertise == earlier.advertise && invitation.is_none());
     let advertised = advertised(&flags, remembered, &stop).await?;
@@ -191,6 +204,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         peer,
         advertised,
         has_joined: known.is_some(),
+        is_only_member: false,
         initial_cluster: known.map(|record| joining::members(&record, &peer_url)).unwrap_or_default(),
         simulated_nodes: settings.nodes,
         service_ranges,
@@ -345,7 +359,7 @@ async fn print_next_steps(started: &Started, elapsed_ms: u128, growth: &[String]
     if plan.advertised.is_some() {
         say(&format!("  {program} member list"));
         say(&format!("  {program} doctor"));
-        say(&format!("  {program} node-config        # for a kubelet"));
+        say(&format!("  {program} node token         # prints the command that makes a machine a node"));
     } else {
         say("  kubectl create deployment web --image=registry.example/web --replicas=2");
         say(match plan.simulated_nodes {

@@ -53,7 +53,7 @@ pub(super) fn follow_scheduler(
         let scheduling = live::follow(plans, parts, move |plan, stop| {
             let config = scheduler::Config {
                 identity: plan.name.clone(),
-                alone: plan.is_alone(),
+                alone: plan.has_no_rivals(),
                 settings: plan.parts.scheduler.clone(),
                 monitor: monitor.clone(),
                 ..scheduler::Config::default()

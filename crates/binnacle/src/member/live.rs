@@ -1,4 +1,4 @@
-//! What can change while a member runs: the address that it advertises, and its keys.
+//! What can change while a member runs: the address that it advertises, its keys, and whether it is the only one.
 //!
 //! Invariant: store and API server go on, with their connections and watches. Scheduler and controllers hand over
 //! their Leases and begin again. Not here: who asks for a change, and the folder's part in it (up/changes.rs).
@@ -56,6 +56,25 @@ impl Live {
         self.plan.borrow().clone()
     }
 
+    /// In this process, with all rights.
+    pub(crate) fn admin(&self, user: &str, agent: &str) -> kubeclient::Client {
+        let identity = apiserver::User::new(user, &["system:masters", "system:authenticated"]);
+        kubeclient::Client::new(kubeclient::Transport::local(self.api.local(identity)), agent)
+            .without_warnings()
+    }
+
+    /// Call it when the number of members may have changed.
+    pub(crate) fn count_members(&self) -> Result<()> {
+        let plan = self.plan();
+        let is_only_member = plan.advertised.is_some() && self.service.roster.count() == 1;
+        if is_only_member != plan.is_only_member {
+            let plan = Plan { is_only_member, ..Plan::clone(&plan) };
+            self.controllers.send_replace(controllers(&plan, &self.service.pki)?);
+            self.plan.send_replace(Arc::new(plan));
+        }
+        Ok(())
+    }
+
     /// Call it after a step of a rotation.
     pub(crate) fn use_keys(&self, key: Key) -> Result<()> {
         let (plan, pki) = (self.plan(), &self.service.pki);
@@ -103,11 +122,11 @@ impl Live {
 pub(super) fn controllers(plan: &Plan, pki: &Pki) -> Result<controllers::Config> {
     Ok(controllers::Config {
         identity: plan.name.clone(),
-        alone: plan.is_alone(),
+        alone: plan.has_no_rivals(),
         root_ca_pem: Some(std::fs::read_to_string(pki.trusted()?).context("cannot read the CA certificate")?),
         signer: Some(signer(pki)?.with_validity_max(plan.parts.controllers.signing_duration).into()),
         controllers: plan.controllers.clone(),
-        pod_ranges: plan.parts.controllers.pod_ranges.clone().without(plan.service_ranges.all()),
+        pod_ranges: plan.pod_ranges(),
         tuning: plan.parts.controllers.tuning,
         ..controllers::Config::default()
     })

@@ -3,11 +3,13 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use apimachinery::cidr::ServiceRanges;
 use machines::agreed::{Agreed, UP};
 use machines::network::Advertised;
+use machines::nodes;
 use pki::{KeyPairFiles, Pki};
 use terminal::reachable;
 
@@ -21,6 +23,9 @@ const AUDIT_ROTATION: apiserver::AuditRotation =
 
 /// etcd's default of 2 GiB does not hold the largest cluster that Kubernetes supports.
 const QUOTA_BYTES: i64 = 8 << 30;
+/// At rest only Leases are written, and each sync of the state file costs a dozen pages: with one each second,
+/// gigabytes a day, which wear a memory card out. The log has every write meanwhile.
+const STATE_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 const SERVICE_ACCOUNT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// So that machines can join at the same time, and one that has failed to does not block the others.
 const LEARNERS_MAX: usize = 7;
@@ -38,6 +43,8 @@ pub(crate) struct Plan {
     pub(crate) initial_cluster: Vec<(String, String)>,
     /// Whether the cluster exists, so that this member must not found it.
     pub(crate) has_joined: bool,
+    /// Whether the running store has no other member. `Live` sets it.
+    pub(crate) is_only_member: bool,
     pub(crate) simulated_nodes: u32,
     pub(crate) service_ranges: ServiceRanges,
     pub(crate) controllers: controllers::Selection,
@@ -58,6 +65,11 @@ impl Plan {
         self.initial_cluster.len() <= 1 && self.advertised.is_none()
     }
 
+    /// Whether nobody else wants the Leases of scheduler and controllers, which then need few renewals.
+    pub(super) fn has_no_rivals(&self) -> bool {
+        self.is_alone() || self.is_only_member
+    }
+
     /// Of the settings on which members must agree, those of this member's own flags.
     pub(crate) fn given_settings(&self) -> Agreed {
         let mut given = self.parts.given.clone();
@@ -71,6 +83,20 @@ impl Plan {
     /// Those, and the ones that it has inherited.
     pub(crate) fn settings_in_use(&self) -> Agreed {
         self.given_settings().or(&self.parts.inherited)
+    }
+
+    /// Without a `cluster-cidr`, only the nodes of `binnacle node` get a range.
+    pub(crate) fn pod_ranges(&self) -> controllers::PodRanges {
+        let given = self.parts.controllers.pod_ranges.clone();
+        let settings = self.settings_in_use();
+        let is_chosen =
+            !given.all().is_empty() || settings.get("controllers.allocate-node-cidrs") == Some("false");
+
+        let ranges = match nodes::POD_RANGE.parse::<controllers::PodRanges>() {
+            Ok(usual) if !is_chosen => usual.only_for_label(nodes::LABEL),
+            _ => given,
+        };
+        ranges.without(self.service_ranges.all())
     }
 
     pub(crate) fn api_url(&self) -> String {
@@ -203,6 +229,7 @@ impl Plan {
 /// Those of `--config`, with the defaults of a control plane.
 pub(crate) fn store_settings(parts: &Parts) -> store::Config {
     let mut config = parts.store.clone();
+    config.state_sync_interval = STATE_SYNC_INTERVAL;
     config.learners_max = config.learners_max.max(LEARNERS_MAX);
     if config.quota_backend_bytes == 0 {
         config.quota_backend_bytes = QUOTA_BYTES;

@@ -26,6 +26,9 @@ const NAMES: &[&str] = &[
     "controllers.node-cidr-mask-size",
     "controllers.node-cidr-mask-size-ipv4",
     "controllers.node-cidr-mask-size-ipv6",
+    "nodes.dns",
+    "nodes.kube-proxy",
+    "nodes.network",
     "scheduler.feature-gates",
     "store.quota-backend-bytes",
 ];

@@ -8,6 +8,7 @@
 //! joined.json     of `up --join`: the name of this member, and the members of the cluster when it joined
 //! cluster.json    of a member that other machines reach: the cluster record (machines/record.rs)
 //! admin.kubeconfig, pki/, audit.log
+//! manifests/      the user's: objects that `up` keeps in the cluster
 //! data/           of `up`: the store's data directory
 //! m1/ m2/ ...     of `local-cluster`: a member's log, the id of its last process in `pid`, and data/
 //! member/         instead of data/: the folder itself is a store's data directory, as `store restore` makes it

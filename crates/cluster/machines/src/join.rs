@@ -76,12 +76,13 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    pub async fn verify(url: &str, token: Option<&str>) -> Result<Invitation> {
+    /// `role` is `member` or `node`.
+    pub async fn verify(url: &str, token: Option<&str>, role: &str) -> Result<Invitation> {
         let token =
-            JoinToken::parse(token.context("--join needs --token; `binnacle member token` prints both")?)?;
-        let (host, port) =
-            host_and_port(url).with_context(|| format!("--join {url} is not like https://10.0.0.1:6443"))?;
-        let url = format!("https://{host}:{port}");
+            token.with_context(|| format!("--join needs --token; `binnacle {role} token` prints both"))?;
+        let token = JoinToken::parse(token, role)?;
+        let url = complete_url(url)?;
+        let (host, port) = host_and_port(&url).context("the URL has no host")?;
         let shown = timeout(CONNECT_TIMEOUT, handshake(host.trim_matches(['[', ']']), port)).await;
         let (own_address, chain) = shown
             .context("no answer")
@@ -102,6 +103,11 @@ impl Invitation {
             client: Client::new(Transport::connect(endpoint)?, "binnacle-join"),
             token,
         })
+    }
+
+    /// It has the rights of the token.
+    pub fn client(&self) -> &Client {
+        &self.client
     }
 
     pub async fn join(self, peer: String, has_encryption_config: bool) -> Result<Welcome> {
@@ -145,6 +151,13 @@ pub async fn authority_to_pin(url: &str, trusted_pem: Vec<u8>) -> Vec<u8> {
         Some(authority) => certificates::certificate_pem(authority).into_bytes(),
         None => trusted_pem,
     }
+}
+
+/// The value of `--join`, with scheme and port.
+pub fn complete_url(given: &str) -> Result<String> {
+    let (host, port) =
+        host_and_port(given).with_context(|| format!("--join {given} is not like https://10.0.0.1:6443"))?;
+    Ok(format!("https://{host}:{port}"))
 }
 
 fn host_and_port(url: &str) -> Option<(String, u16)> {

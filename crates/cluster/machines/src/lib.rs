@@ -20,6 +20,9 @@ pub mod advice;
 pub mod join;
 pub mod token;
 
+// In members and nodes.
+pub mod nodes;
+
 const API_PORT: u16 = 6443;
 const PREFIX: &str = "/binnacle/v1/";
 const JOIN_PATH: &str = "/binnacle/v1/join";

@@ -6,6 +6,7 @@
 //! | `DELETE members/NAME` | removes one |
 //! | `GET health` | this member's lineage, settings, clock, disk and certificates, and its way to webhooks |
 //! | `GET data` | compares the checksums of all members |
+//! | `GET node` | what a node must know of the cluster |
 //! | `POST join` | adds a learner, and returns the cluster's keys |
 //! | `POST advertise` | lets other machines reach the only member |
 //! | `POST rotate/KEY` | one step of a rotation, on this member |
@@ -19,7 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
-use apimachinery::cidr::ServiceRanges;
+use apimachinery::cidr::{Range, ServiceRanges};
 use apimachinery::status::Status;
 use apimachinery::version::Release;
 use apiserver::{ApiServer, MountedRequest, User};
@@ -32,12 +33,13 @@ use replica::MembershipError;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use statuspage::Members;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tracing::warn;
 
 use super::agreed::Agreed;
 use super::changes::{Change, Changes};
 use super::join::{Application, Joined, Welcome};
+use super::nodes::{Description, Features};
 use super::record::Shared;
 use super::roster::{Entry, Freshness, Roster};
 use super::{PREFIX, token};
@@ -51,6 +53,10 @@ pub struct Service {
     pub pki: Arc<Pki>,
     pub store: watch::Sender<OwnStore>,
     pub changes: Changes,
+    /// Why objects of the folder `manifests` are not in the cluster.
+    pub manifest_errors: watch::Sender<Vec<String>>,
+    /// See `Description::id`.
+    pub cluster_id: OnceCell<String>,
 }
 
 /// What the member was started with.
@@ -62,6 +68,8 @@ pub struct Setup {
     pub encryption_file: Option<PathBuf>,
     pub release: Release,
     pub service_ranges: ServiceRanges,
+    pub pod_ranges: Vec<Range>,
+    pub node_features: Features,
     pub simulated_nodes: u32,
     pub settings_in_use: Agreed,
     pub given_settings: Agreed,
@@ -92,6 +100,7 @@ impl Service {
                 ("DELETE", ["members", name]) => self.remove(name).await,
                 ("GET", ["health"]) => health::report(&self, &client, &request.server).await,
                 ("GET", ["data"]) => holdings::compare_data(&self.roster).await,
+                ("GET", ["node"]) => self.describe(&client).await,
                 ("POST", ["join"]) => self.admit(&client, &request.user, request.body).await,
                 // A role with `*` for all URLs is not meant to give away the cluster's keys.
                 ("POST", ["advertise"] | ["rotate", _])
@@ -143,6 +152,27 @@ impl Service {
         }
         described["self"] = self.setup.name.as_str().into();
         Ok(described)
+    }
+
+    /// Needs no leader after the first time.
+    async fn describe(&self, client: &Client) -> Result<Value> {
+        let id = self.cluster_id.get_or_try_init(async || {
+            let namespace = client.api("", "v1", "namespaces").get("kube-system").await?;
+            anyhow::Ok(apimachinery::meta::of(&namespace).uid().to_owned())
+        });
+
+        let texts = |ranges: &[Range]| ranges.iter().map(Range::to_string).collect();
+        let description = Description {
+            id: id.await?.clone(),
+            members: self.roster.api_servers().await?.into_iter().map(|(_, url)| url).collect(),
+            trusted_pem: std::fs::read_to_string(self.pki.trusted()?)?,
+            signing_pem: self.pki.authority()?.certificate,
+            release: self.setup.release.0,
+            service_ranges: texts(self.setup.service_ranges.all()),
+            pod_ranges: texts(&self.setup.pod_ranges),
+            features: self.setup.node_features,
+        };
+        Ok(serde_json::to_value(description)?)
     }
 
     async fn remove(&self, name: &str) -> Result<Value> {

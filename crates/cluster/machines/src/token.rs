@@ -1,7 +1,7 @@
 //! Tokens with which members and nodes join. Both are bootstrap tokens of Kubernetes, which expire.
 //!
-//! A member's token is `ID.KEY.PIN`. The secret of the bootstrap token is a hash of KEY, so whoever can read Secrets
-//! still cannot join and get the cluster's keys. PIN is a hash of the CA certificate.
+//! A token is `ID.KEY.PIN`. The secret of the bootstrap token is a hash of KEY, so whoever can read Secrets
+//! still cannot join as a member and get the cluster's keys. PIN is a hash of the CA certificate.
 
 use std::ffi::OsString;
 use std::fmt::{self, Write as _};
@@ -15,7 +15,7 @@ use rand::Rng as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::JOIN_PATH;
+use super::{JOIN_PATH, nodes};
 
 pub const VARIABLE: &str = "BINNACLE_TOKEN";
 /// The key of a token's Secret that says how many machines can join with it.
@@ -37,7 +37,8 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    pub fn parse(text: &str) -> Result<JoinToken> {
+    /// `role` is `member` or `node`.
+    pub fn parse(text: &str, role: &str) -> Result<JoinToken> {
         let has_length =
             |part: &str, length| part.len() == length && part.bytes().all(|byte| LETTERS.contains(&byte));
         match text.trim().split('.').collect::<Vec<_>>()[..] {
@@ -49,7 +50,7 @@ impl JoinToken {
                 Ok(JoinToken { id: id.to_owned(), key: key.to_owned(), pin: pin.to_owned() })
             }
             _ => bail!(
-                "--token is no token for members, or not all of one; `binnacle member token` prints one"
+                "--token is no token for {role}s, or not all of one; `binnacle {role} token` prints one"
             ),
         }
     }
@@ -97,27 +98,65 @@ pub fn secret_name(id: &str) -> String {
 }
 
 pub async fn for_members(client: &Client, ca_pem: &[u8], uses: u8, ttl: Duration) -> Result<JoinToken> {
-    let authorities = certificates::certificates(ca_pem).context("the kubeconfig has no CA certificate")?;
-    let pin = pin_of(authorities.first().context("the kubeconfig has no CA certificate")?);
+    let pin = pin_of_first(ca_pem)?;
     let role = "binnacle:member-joiner";
     let rules =
         json!({"kind": "ClusterRole", "rules": [{"nonResourceURLs": [JOIN_PATH], "verbs": ["post"]}]});
     apply(client, "clusterroles", role, rules).await?;
     bind(client, role, role, MEMBERS).await?;
+    let_read_description(client, "binnacle:members-learn", MEMBERS).await?;
     let key = random(KEY_LENGTH);
     let more = json!({"auth-extra-groups": MEMBERS, "description": "for members of the control plane", USES: uses.to_string()});
     Ok(JoinToken { id: create(client, &secret_of(&key), ttl, more).await?, key, pin })
 }
 
+/// For `binnacle node`, on any number of machines.
+pub async fn for_nodes(client: &Client, ca_pem: &[u8], ttl: Duration) -> Result<JoinToken> {
+    let pin = pin_of_first(ca_pem)?;
+    admit_nodes(client).await?;
+
+    let key = random(KEY_LENGTH);
+    let more = json!({"auth-extra-groups": NODES, "description": "for nodes"});
+    Ok(JoinToken { id: create(client, &secret_of(&key), ttl, more).await?, key, pin })
+}
+
 /// Returns `ID.SECRET`. With it a kubelet gets its first certificate, which it may then renew.
-pub async fn for_nodes(client: &Client, ttl: Duration) -> Result<String> {
-    let approve = "system:certificates.k8s.io:certificatesigningrequests";
-    bind(client, "binnacle:nodes-join", "system:node-bootstrapper", NODES).await?;
-    bind(client, "binnacle:nodes-approve", &format!("{approve}:nodeclient"), NODES).await?;
-    bind(client, "binnacle:nodes-renew", &format!("{approve}:selfnodeclient"), "system:nodes").await?;
+pub async fn for_kubelets(client: &Client, ttl: Duration) -> Result<String> {
+    admit_kubelets(client).await?;
+
     let secret = random(SECRET_LENGTH);
     let more = json!({"auth-extra-groups": NODES, "description": "for kubelets"});
     Ok(format!("{}.{secret}", create(client, &secret, ttl, more).await?))
+}
+
+/// The rights of `binnacle node`. kube-proxy runs with the node's certificate; as a pod, its token would be on every
+/// node as well.
+pub async fn admit_nodes(client: &Client) -> Result<()> {
+    admit_kubelets(client).await?;
+
+    let_read_description(client, "binnacle:nodes-learn", NODES).await?;
+    let_read_description(client, "binnacle:nodes-follow", "system:nodes").await?;
+    bind(client, "binnacle:nodes-proxy", "system:node-proxier", "system:nodes").await
+}
+
+async fn let_read_description(client: &Client, binding: &str, group: &str) -> Result<()> {
+    let role = "binnacle:description-reader";
+    let rules =
+        json!({"kind": "ClusterRole", "rules": [{"nonResourceURLs": [nodes::PATH], "verbs": ["get"]}]});
+    apply(client, "clusterroles", role, rules).await?;
+    bind(client, binding, role, group).await
+}
+
+async fn admit_kubelets(client: &Client) -> Result<()> {
+    let approve = "system:certificates.k8s.io:certificatesigningrequests";
+    bind(client, "binnacle:nodes-join", "system:node-bootstrapper", NODES).await?;
+    bind(client, "binnacle:nodes-approve", &format!("{approve}:nodeclient"), NODES).await?;
+    bind(client, "binnacle:nodes-renew", &format!("{approve}:selfnodeclient"), "system:nodes").await
+}
+
+fn pin_of_first(ca_pem: &[u8]) -> Result<String> {
+    let authorities = certificates::certificates(ca_pem).context("the kubeconfig has no CA certificate")?;
+    Ok(pin_of(authorities.first().context("the kubeconfig has no CA certificate")?))
 }
 
 /// Returns the token's id.

@@ -82,6 +82,13 @@ fn of_member(name: &str, report: &Report) -> Vec<Finding> {
         )
     }));
 
+    findings.extend(report.manifest_errors.iter().map(|error| {
+        Warning(
+            format!("{name}: {error}"),
+            "mend the file or the object; the member tries again by itself".to_owned(),
+        )
+    }));
+
     let webhooks = report.webhooks.as_deref().unwrap_or_default();
     findings.extend(webhooks.iter().filter_map(|webhook| {
         Some(Warning(

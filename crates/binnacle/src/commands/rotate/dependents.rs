@@ -33,7 +33,10 @@ pub(super) async fn find(
         let users: BTreeSet<&String> = members.iter().flat_map(|member| &member.users_of_old_ca).collect();
         let advice = |user: &String| {
             let remedy = match user.strip_prefix("system:node:") {
-                Some(node) => format!("binnacle node-config | ssh {node} sudo sh, then restart its kubelet"),
+                Some(node) => format!(
+                    "`binnacle node` renews it within seconds. For a kubelet that you run: binnacle node-config | ssh \
+                     {node} sudo sh, then restart it"
+                ),
                 None if user == "admin" => "restart that client with a member's admin.kubeconfig".to_owned(),
                 None => {
                     "give that client a new certificate, such as by a CertificateSigningRequest".to_owned()

@@ -30,6 +30,7 @@ pub(super) struct Flags {
     config: Option<PathBuf>,
     pub(super) status_page: Option<PageAddress>,
     pub(super) name: Option<String>,
+    pub(super) with_node: bool,
 }
 
 impl Flags {
@@ -60,6 +61,7 @@ impl Flags {
             config: options.config.as_ref().map(std::path::absolute).transpose()?.or(self.config),
             status_page: options.status_page.or(self.status_page),
             name: options.lifetime.background.name.clone().or(self.name),
+            with_node: options.with_node.unwrap_or(self.with_node),
         })
     }
 

@@ -50,7 +50,7 @@ pub(super) async fn invitation(
         return Ok(None);
     }
 
-    let verified = Invitation::verify(url, options.token.as_deref()).await;
+    let verified = Invitation::verify(url, options.token.as_deref(), "member").await;
     let Some(invitation) = unless_member(verified, known)? else { return Ok(None) };
 
     let has_moved = known.is_some_and(|known| known.own.had_address)

@@ -56,6 +56,8 @@ pub(super) async fn keep(started: &Started) {
 }
 
 async fn update(started: &Started) -> Result<()> {
+    started.member.live.count_members()?;
+
     let Some(mut record) = Record::read(started.folder.path())? else { return begin(started).await };
     let roster = &started.member.roster;
     record.refresh(roster).await?;

@@ -47,6 +47,7 @@ pub struct Report {
     pub rotations: Vec<(Key, Phase)>,
     /// `None` if they could not be listed.
     pub webhooks: Option<Vec<Webhook>>,
+    pub manifest_errors: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -122,6 +123,7 @@ pub async fn report(member: &super::Service, client: &Client, server: &ApiServer
         certificates: certificates(&member.setup.name, pki.dir()),
         rotations,
         webhooks: webhooks.ok().and_then(Result::ok),
+        manifest_errors: member.manifest_errors.borrow().clone(),
         ended_ms: now_ms(),
     };
     Ok(serde_json::to_value(report)?)

@@ -29,6 +29,10 @@ impl NodeIpamController {
     pub(crate) fn new(ranges: PodRanges) -> NodeIpamController {
         NodeIpamController { next: vec![0; ranges.pools.len()], ranges }
     }
+
+    fn serves(&self, node: Node<'_>) -> bool {
+        self.ranges.label.is_none_or(|label| node.meta().label(label).is_some())
+    }
 }
 
 impl Controller for NodeIpamController {
@@ -41,7 +45,9 @@ impl Controller for NodeIpamController {
     }
 
     fn affected(&mut self, _: &Cache, change: &Change<'_>, keys: &mut Vec<Key>) {
-        let node = change.of::<Node>().filter(|node| node.differs(|node| node.spec().pod_cidr()));
+        let node = change.of::<Node>().filter(|node| {
+            node.differs(|node| node.spec().pod_cidr()) || node.differs(|node| self.serves(node))
+        });
         let Some(node) = node.filter(|_| !self.ranges.pools.is_empty()) else { return };
         keys.push(Key::new("", ""));
         if let Some((_, assigned)) = node.old.zip(node.new) {
@@ -56,7 +62,8 @@ impl Controller for NodeIpamController {
     fn plan(&self, context: &Context<'_>, _: &Key) -> Plan {
         let mut plan = Plan::default();
         let nodes = || context.cache.all::<Node>();
-        let waits = |node: Node<'_>| node.spec().pod_cidr().is_empty() && !node.is_terminating();
+        let waits =
+            |node: Node<'_>| node.spec().pod_cidr().is_empty() && !node.is_terminating() && self.serves(node);
         if !nodes().any(&waits) {
             return plan;
         }

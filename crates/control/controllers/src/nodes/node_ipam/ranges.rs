@@ -15,6 +15,8 @@ pub struct PodRanges {
     pub(super) pools: Vec<Pool>,
     /// No node gets addresses of these.
     pub(super) reserved: Vec<Range>,
+    /// Only nodes with this label get a range.
+    pub(super) label: Option<&'static str>,
 }
 
 /// A range, and the prefix length of a node's part of it.
@@ -121,13 +123,23 @@ impl PodRanges {
                 .then_some(Pool { range, length })
                 .ok_or(RangesError::NoPart { range, length })
         };
-        Ok(PodRanges { pools: ranges.iter().map(pool).collect::<Result<_, _>>()?, reserved: Vec::new() })
+        Ok(PodRanges { pools: ranges.iter().map(pool).collect::<Result<_, _>>()?, ..PodRanges::default() })
     }
 
     /// Leaves out the addresses of Services.
     pub fn without(mut self, services: &[Range]) -> PodRanges {
         self.reserved.extend(services);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn only_for_label(self, label: &'static str) -> PodRanges {
+        PodRanges { label: Some(label), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn all(&self) -> Vec<Range> {
+        self.pools.iter().map(|pool| pool.range).collect()
     }
 }
 
