@@ -95,8 +95,8 @@ configure_node() {
   script() { on 1 binnacle node-config --dir "$work/node" >node.sh && echo written; }
   eventually written script
   sh node.sh >logs/node-config.log
-  # The taint keeps the pods of simulated nodes away.
-  { kubelet_settings; echo 'registerWithTaints: [{key: real, effect: NoSchedule}]'; } >>node/kubelet.yaml
+  # The taint keeps the pods of simulated nodes away. The script of this release keeps these lines.
+  grep -q registerWithTaints node/kubelet.yaml || { kubelet_settings; echo 'registerWithTaints: [{key: real, effect: NoSchedule}]'; } >>node/kubelet.yaml
 }
 start_kubelet() {
   read -ra kubelet < <(tail -1 logs/node-config.log)
@@ -104,7 +104,7 @@ start_kubelet() {
   kubelet_pid=$!
 }
 configure_node
-read -ra proxy < <(grep 'gateway start' logs/node-config.log)
+read -ra proxy < <(grep '^ *binnacle ' logs/node-config.log)
 "${proxy[@]}" >logs/proxy.log 2>&1 &
 start_kubelet
 eventually "^$node +Ready" k 1 get node $node

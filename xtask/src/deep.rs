@@ -70,6 +70,15 @@ const SUITES: &[Suite] = &[
                    tests/faults/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/faults/drills/scripts/* 1-40"#,
     },
     Suite {
+        name: "nodes",
+        about: "real nodes by the commands of the manual, and in the drills of 12 seeds",
+        script: r#"export PATH="$PWD/target/clients/kubernetes/bin:$PWD/target/clients/coredns/bin:$PATH"
+                   for scenario in three-members other-network dual-stack certificates; do
+                     tests/nodes/nodes.py target/debug/binnacle "$scenario"
+                   done
+                   tests/faults/drills/drill.py target/debug/binnacle --node --jobs 3 1-12"#,
+    },
+    Suite {
         name: "past",
         about: "backups under mishaps of their target and clock, and undelete after each way of deleting",
         script: r#"export PATH="$PWD/target/clients/helm/bin:$PWD/target/clients/bin:$PATH"

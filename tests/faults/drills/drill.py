@@ -28,6 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("binnacle", type=Path)
     parser.add_argument("drills", nargs="+", help="seeds such as 7 or 100-199, and files with scripts")
     parser.add_argument("--old", type=Path, help="the last release; some seeds then begin with an upgrade")
+    parser.add_argument("--node", action="store_true", help="a real node joins the cluster of each seed")
     parser.add_argument("--episodes", type=int, default=2, help="between founding and the last blackout (default: 2)")
     parser.add_argument("--jobs", type=int, default=4, help="drills at a time (default: 4)")
     parser.add_argument("--report", type=Path, default=Path("target/drills"), help="folder for transcripts and logs")
@@ -42,7 +43,7 @@ def chosen_scripts(options: argparse.Namespace) -> dict[str, str]:
         first, _, last = word.partition("-")
         if (first + last).isdigit():
             for seed in range(int(first), int(last or first) + 1):
-                drawn = generator.generate(seed, options.episodes, options.old is not None)
+                drawn = generator.generate(seed, options.episodes, options.old is not None, options.node)
                 scripts[f"seed-{seed}"] = script.render(drawn)
         else:
             scripts[Path(word).stem] = Path(word).read_text()
@@ -59,6 +60,7 @@ def run_and_report(options: argparse.Namespace, name: str, text: str) -> runner.
         f"{name}: {result.verdict} ({result.steps} steps, {result.writes} writes, {time.monotonic() - began:.0f} s)"
     ]
     lines += [line for line in transcript if "known difference" in line][:1]
+    lines += [line for line in transcript if "the node needs its advice" in line]
     if result.verdict != "ok":
         lines += [f"  | {line}" for line in transcript[-TRANSCRIPT_LINES_SHOWN:]]
         lines += [f"  at `{result.last_step}`: {result.message}", f"  script and logs: {folder}"]

@@ -6,7 +6,10 @@ import os
 import pathlib
 import sys
 
-from e2e import cluster, machine, suite
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "nodes"))
+
+from e2e import cluster, suite
+from testbed import host
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -33,14 +36,14 @@ def options() -> argparse.Namespace:
 def main() -> int:
     asked = options()
     if not asked.inside:
-        missing = machine.missing([] if asked.simulated else cluster.NEEDED_BY_NODES)
+        missing = host.missing([] if asked.simulated else cluster.NEEDED_BY_NODES)
         if missing:
             sys.exit(f"this machine lacks: {', '.join(missing)}")
-        return machine.run_isolated([sys.executable, *sys.argv, "--inside"])
+        return host.run_isolated([sys.executable, *sys.argv, "--inside"])
 
     asked.out.mkdir(parents=True, exist_ok=True)
     os.environ["PATH"] = f"{asked.programs}:{os.environ['PATH']}"
-    machine.prepare(asked.inside)
+    host.prepare(asked.inside)
     known = suite.Known.read(HERE / "known.json")
     results = suite.Results(asked.out / ("simulated.json" if asked.simulated else "results.json"))
     listed = suite.names(asked.programs, asked.inside)

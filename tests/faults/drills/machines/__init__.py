@@ -1,1 +1,6 @@
 """Drills of `binnacle up` on several machines. The README lists the modules."""
+
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "nodes"))

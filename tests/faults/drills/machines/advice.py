@@ -10,7 +10,7 @@ import shlex
 import time
 from pathlib import Path
 
-from . import laws
+from . import laws, node
 from .cluster import Cluster, serves
 from .expectations import settle
 from .hardware import run
@@ -52,6 +52,7 @@ def heal(cluster: Cluster, *wanted: Machine) -> None:
     if not all(machine.is_member for machine in wanted):
         join(cluster, *wanted)
         follow_until_sound(cluster)
+    node.check_all()
 
 
 def follow_until_sound(cluster: Cluster) -> None:

@@ -273,7 +273,7 @@ EPISODES: dict[Callable[[Draw], Lines], int] = {
 }
 
 
-def generate(seed: int, length: int, has_old: bool) -> Script:
+def generate(seed: int, length: int, has_old: bool, has_node: bool) -> Script:
     draw = Draw(seed)
     first = upgrade if draw.chance(0.2) and has_old else founding
     possible = [episode for episode, least in EPISODES.items() if len(draw.members) >= least]
@@ -282,4 +282,7 @@ def generate(seed: int, length: int, has_old: bool) -> Script:
     for episode in [first, *draw.choices(possible, k=length), blackout]:
         title = episode.__name__.replace("_", " ")
         script.append([f"# {title}", *episode(draw), line("heal", *draw.members)])
+
+    if has_node:
+        script[0].append("join-node")
     return script

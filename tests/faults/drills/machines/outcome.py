@@ -14,6 +14,7 @@ class Law(enum.Enum):
     SAME_DATA = "members that serve hold the same data"
     DOCTOR = "doctor exits 0 exactly when the cluster is sound"
     ADVICE = "advice, typed as printed, heals"
+    NODES = "a node goes on with a sound cluster, and its pod with it"
     COMMANDS = "a command does what the manual says"
 
 

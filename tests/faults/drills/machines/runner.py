@@ -1,11 +1,14 @@
 """Runs one script in new namespaces, in which this module is process 1."""
 
+import contextlib
 import dataclasses
 import json
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
+
+from testbed import host
 
 from . import hardware, laws, page, script  # noqa: F401 - importing `page` registers all steps
 from .cluster import Cluster
@@ -31,7 +34,11 @@ def run(text: str, folder: Path, new: Path, old: Path | None) -> Result:
     (folder / "script.drill").write_text(text)
     paths = [path.resolve() for path in (folder, new, old) if path]
 
-    with tempfile.TemporaryDirectory(prefix="drill-") as root, (folder / "transcript").open("w") as transcript:
+    with (
+        tempfile.TemporaryDirectory(prefix="drill-") as root,
+        host.control_groups(Path(root)) if "join-node" in text else contextlib.nullcontext(),
+        (folder / "transcript").open("w") as transcript,
+    ):
         command = [*ISOLATED, sys.executable, "-B", "-m", "machines.runner", root, *map(str, paths)]
         ended = subprocess.run(
             command, cwd=Path(__file__).parents[1], stdout=transcript, stderr=transcript, check=False

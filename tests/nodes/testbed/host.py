@@ -3,6 +3,7 @@
 A run has no route and no name server outside. Its processes and mounts end with its first process.
 """
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -10,7 +11,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 ADDRESS = "10.123.0.1"
 BRIDGE = "uplink"
@@ -40,30 +41,30 @@ def missing(programs: list[str]) -> list[str]:
 
 def run_isolated(command: list[str]) -> int:
     """Appends a temporary folder to the command. Control groups with the folder's name exist while the command runs."""
+    isolate = ["unshare", "--mount", "--net", "--ipc", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    # The first process inherits every orphan, and a shell reaps them.
+    init = ["sh", "-c", '"$@"; exit $?', "sh"]
+
     # Kubernetes deletes a hostPath volume only if it is below /tmp.
-    with tempfile.TemporaryDirectory(prefix="conformance.", dir="/tmp") as work:
-        groups = groups_of(pathlib.Path(work))
-        try:
-            for group in groups:
-                make_group(group)
-            isolate = [
-                "unshare",
-                "--mount",
-                "--net",
-                "--ipc",
-                "--uts",
-                "--pid",
-                "--fork",
-                "--kill-child",
-                "--mount-proc",
-            ]
-            # The first process inherits every orphan, and a shell reaps them.
-            with subprocess.Popen([*isolate, "sh", "-c", '"$@"; exit $?', "sh", *command, work]) as child:
-                for number in (signal.SIGINT, signal.SIGTERM):
-                    signal.signal(number, lambda *_: child.kill())
-                return child.wait()
-        finally:
-            wait_until("the control groups are empty", lambda: all(remove_group(group) for group in groups))
+    with (
+        tempfile.TemporaryDirectory(prefix="nodes.", dir="/tmp") as work,
+        control_groups(pathlib.Path(work)),
+        subprocess.Popen([*isolate, *init, *command, work]) as child,
+    ):
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, lambda *_: child.kill())
+        return child.wait()
+
+
+@contextlib.contextmanager
+def control_groups(work: pathlib.Path) -> Iterator[None]:
+    groups = groups_of(work)
+    try:
+        for group in groups:
+            make_group(group)
+        yield
+    finally:
+        wait_until("the control groups are empty", lambda: all(remove_group(group) for group in groups))
 
 
 def make_group(group: pathlib.Path) -> None:
@@ -110,12 +111,19 @@ def prepare(work: pathlib.Path) -> None:
     call("ip", "link", "set", BRIDGE, "up")
 
 
+def offer(binnacle: pathlib.Path, work: pathlib.Path) -> None:
+    """Puts the program into PATH under its usual name."""
+    (work / "bin").mkdir()
+    (work / "bin/binnacle").symlink_to(binnacle)
+    os.environ["PATH"] = f"{work / 'bin'}:{os.environ['PATH']}"
+
+
 def wait_until(what: str, holds: Callable[[], bool]) -> None:
     deadline = time.monotonic() + START_TIME_MAX_S
     while not holds():
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {START_TIME_MAX_S} s until {what}")
-        time.sleep(0.5)
+        time.sleep(0.1)
 
 
 class Processes:

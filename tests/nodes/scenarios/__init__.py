@@ -1,0 +1,1 @@
+"""What operators of nodes do, each on machines of its own."""

@@ -1,0 +1,1 @@
+"""Machines for real nodes, made of namespaces of this one."""
