@@ -67,6 +67,7 @@ const SUITES: &[Suite] = &[
         name: "drills",
         about: "what operators do and suffer on several machines: the kept scripts, and 40 seeds",
         script: r#"old=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)}
+                   export PATH="$PWD/target/clients/kubernetes/bin:$PWD/target/clients/coredns/bin:$PATH"
                    tests/faults/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/faults/drills/scripts/* 1-40"#,
     },
     Suite {

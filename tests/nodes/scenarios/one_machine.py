@@ -110,6 +110,7 @@ def second_node(site: Site, member: Machine) -> None:
     before = second.type(FOOTPRINT)
 
     command = invitation(member)
+    second.type(f"binnacle node check && {command.replace(' node ', ' node check ')}")
     refusal(second, f"{command} --name first", "another machine is the node first")
     refusal(second, command[:-1], "is no token for nodes")
     require_same(second, before)
@@ -132,7 +133,19 @@ def second_node(site: Site, member: Machine) -> None:
         "the killed node's kubelet is left",
     )
     require(ask(member, "client", "far") == answer, "the pod was restarted")
-    require("accepts its certificate" in second.type("binnacle node check"), "the check does not see the node")
+
+    site.step("a kubelet that refuses its settings is reported")
+    wrong = f"{NODE}/kubelet.d/50-wrong.conf"
+    second.write(wrong, json.dumps(second.kubelet_settings() | {"maxPods": "many"}))
+    node.stop()
+    node = second.start("binnacle node")
+    node.wait_for("kubelet has ended")
+    refusal(second, "binnacle node check", "kubelet has ended", "maxPods")
+    eventually(member, "binnacle doctor", "the node second says: kubelet has ended")
+
+    second.file(wrong).unlink()
+    node = restart(second, node, signal.SIGTERM, "binnacle node")
+    eventually(second, "binnacle node check")
 
     site.step("the second node is reset")
     node.stop()

@@ -127,6 +127,9 @@ impl Invitation {
                         "cannot join: the token is wrong, expired or revoked; `binnacle member token` prints a new one"
                     )
                 }
+                Err(error) if error.is_forbidden() && error.to_string().contains(JOIN_PATH) => {
+                    bail!("cannot join: this is no token for members; `binnacle member token` prints one")
+                }
                 Err(error) if error.is_transient() && Instant::now() < deadline => {
                     if std::mem::replace(&mut reported, error.to_string()) != reported {
                         warn!(%error, "failed to join, retrying");

@@ -70,6 +70,10 @@ pub(crate) async fn choose(given: &[IpAddr], cluster: &Description) -> Result<Ve
 }
 
 async fn toward_members(cluster: &Description) -> Option<IpAddr> {
+    if cluster.members.is_empty() {
+        return of_default_route();
+    }
+
     for url in &cluster.members {
         let Some((host, _)) = Host::split_port(url.trim_start_matches("https://")) else { continue };
         let Ok(found) = host.resolve().await else { continue };

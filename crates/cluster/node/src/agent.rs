@@ -61,7 +61,7 @@ impl Agent {
         let cluster = folder::read_cluster()?;
         let members = Identity::read()?.endpoint(&cluster, cluster.members.clone());
         let proxy = Proxy::bind(proxy::ADDRESS, members).await?;
-        Ok(Agent { node, sponsor, drop_ins, proxy, problems: Problems::default(), _lock: lock })
+        Ok(Agent { node, sponsor, drop_ins, proxy, problems: Problems::new(), _lock: lock })
     }
 
     pub fn name(&self) -> &str {

@@ -17,6 +17,7 @@ use crate::checks::{self, Machine};
 use crate::drop_ins::DropIns;
 use crate::folder::{self, Containerd, Joined, Lock, Topic};
 use crate::identity::{self, Identity, Sponsor};
+use crate::problems::Problems;
 use crate::runtime::{self, Runtime};
 use crate::{Agent, addresses, settings};
 
@@ -84,14 +85,31 @@ pub async fn check(options: &Options, invitation: Option<Invitation>) -> Result<
     };
     require(&overridden(known.clone(), options)?, &cluster, true).await?;
 
+    check_running(&known.name, &cluster).await
+}
+
+async fn check_running(name: &str, cluster: &Description) -> Result<Vec<String>> {
     let identity = Identity::read()?;
-    let answer = nodes::describe(&identity.client(&cluster, cluster.members.clone())?).await;
-    answer.map_err(|error| identity::explain(error, &identity))?;
-    ensure!(Lock::is_taken(), "the node {} does not run; `binnacle node` starts it", known.name);
-    Ok(vec![
-        format!("the node {} runs, and a member accepts its certificate", known.name),
-        format!("the logs of its programs are in {}", folder::LOGS),
-    ])
+    let client = identity.client(cluster, cluster.members.clone())?;
+    let found = client.api("", "v1", "nodes").get_opt(name).await;
+    let found = found.map_err(|error| identity::explain(error.into(), &identity))?;
+    ensure!(Lock::is_taken(), "the node {name} does not run; `binnacle node` starts it");
+
+    let mut problems = Problems::saved()?;
+    let node = found.as_ref().map(Node::of);
+    if !node.is_some_and(nodes::is_ready) {
+        let why =
+            node.and_then(nodes::readiness).map_or("it has not registered yet", |ready| ready.message());
+        problems.push(format!("it is not Ready: {why}"));
+    }
+
+    let logs = folder::LOGS;
+    ensure!(
+        problems.is_empty(),
+        "the node {name} has problems; its logs are in {logs}\n- {}",
+        problems.join("\n- ")
+    );
+    Ok(vec![format!("the node {name} is Ready, and a member accepts its certificate")])
 }
 
 /// For a member that is about to start with a node: what can be checked before the cluster exists.
@@ -113,7 +131,9 @@ async fn join_first(options: &Options, invitation: Invitation) -> Result<(Joined
     let node = new_node(options).await?;
     require(&node, &cluster, true).await?;
 
-    let identity = Identity::request(&sponsor.0, &node.name).await?;
+    let identity = Identity::request(&sponsor.0, &node.name).await;
+    let identity = identity
+        .context("cannot get a certificate with this token, which must be one of `binnacle node token`")?;
     let own = addresses::choose(&node.addresses, &cluster).await?;
     refuse_taken_name(&identity.client(&cluster, cluster.members.clone())?, &node.name, &own).await?;
     if settings::usable_resolver_file().is_none() {

@@ -83,6 +83,9 @@ impl Known {
                 self.own = Some(object);
                 true
             }
+            InformerEvent::Applied { object, .. } if rehearsal::nodes::is_simulated(Node::of(&object)) => {
+                false
+            }
             InformerEvent::Applied { object, .. } => {
                 let node = Node::of(&object);
                 let former = self.peers.insert(meta::of(node.json()).name().to_owned(), Peer::of(node));

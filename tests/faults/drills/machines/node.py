@@ -29,6 +29,11 @@ class Node:
         self.machine.prepare_node(images.basic().archive())
 
         self.process = self.machine.start(self.invitation())
+        self.process.wait_for("starts")
+        # As its service runs it. With the token, it could get a new certificate by itself.
+        self.process.stop()
+        self.process = self.machine.start(f"{cluster.program('new')} node")
+
         self.pod_address = ""
         self.answer = self.start_pod()
         self.known = self.identifying_marks()
@@ -104,6 +109,20 @@ def join_node(cluster: Cluster) -> None:
     require(not missing and not NODES, f"there is a node already, or this machine lacks {missing}")
     NODES.append(Node(cluster))
     NODES[0].check(may_need_advice=False)
+
+
+@step
+def unplug_node(_: Cluster) -> None:
+    """The switch drops the node's packets."""
+    require(NODES, "there is no node")
+    NODES[0].machine.set_plugged(False)
+
+
+@step
+def plug_node(_: Cluster) -> None:
+    """Its link comes up."""
+    require(NODES, "there is no node")
+    NODES[0].machine.set_plugged(True)
 
 
 def check_all() -> None:

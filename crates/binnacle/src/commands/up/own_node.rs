@@ -2,7 +2,6 @@
 //!
 //! Invariant: once the flag has been accepted, no fault of the node stops the member.
 
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,7 +15,6 @@ use tracing::error;
 
 use super::Started;
 use super::flags::Flags;
-use crate::cli::API_PORTS;
 use crate::commands::node::ready_line;
 use crate::config_file::Parts;
 
@@ -43,25 +41,20 @@ pub(super) async fn prepare(
         Some(invitation) => nodes::describe(invitation.client())
             .await
             .context("--with-node needs members of this release, and a token that one of them has made")?,
-        None => expected_cluster(parts, address),
+        None => expected_cluster(parts),
     };
     node::check_machine(&Options::default(), &cluster).await
 }
 
 /// The node checks again once the member runs, and its range of Services is known.
-fn expected_cluster(parts: &Parts, own: IpAddr) -> Description {
+fn expected_cluster(parts: &Parts) -> Description {
     let mut pod_ranges: Vec<String> =
         parts.controllers.pod_ranges.all().iter().map(ToString::to_string).collect();
     if pod_ranges.is_empty() {
         pod_ranges.push(nodes::POD_RANGE.to_owned());
     }
 
-    Description {
-        members: vec![format!("https://{}", Host::Address(own).with_port(API_PORTS[0]))],
-        features: parts.nodes,
-        pod_ranges,
-        ..Description::of_release(parts.release)
-    }
+    Description { features: parts.nodes, pod_ranges, ..Description::of_release(parts.release) }
 }
 
 /// Returns at once if the member has no node.
