@@ -118,6 +118,9 @@ pub(crate) fn is_refusal(error: &anyhow::Error) -> bool {
 
 /// Says what to type after a request with the node's certificate has failed.
 pub(crate) fn explain(error: anyhow::Error, identity: &Identity) -> anyhow::Error {
+    if error.downcast_ref().is_some_and(kubeclient::Error::is_forbidden) {
+        return anyhow!("{error}; `binnacle node token` on a member gives nodes their rights again");
+    }
     if !is_refusal(&error) {
         // The cause changes with each try, and would be logged each time.
         tracing::debug!(error = format!("{error:#}"), "no member answers");
