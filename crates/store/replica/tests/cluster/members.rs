@@ -116,11 +116,12 @@ async fn peer_urls_are_changed_and_checked() {
     let id = cluster.id(cluster.a_follower().await);
     let bad = cluster.handle(0).update_member(id, vec!["127.0.0.1:1".to_owned()]).await;
     assert_eq!(bad, Err(MembershipError::InvalidUrls));
-    let members = cluster.handle(0).update_member(id, vec![url(14_999)]).await.unwrap();
+    let moved = url(free_port());
+    let members = cluster.handle(0).update_member(id, vec![moved.clone()]).await.unwrap();
     let changed = members.iter().find(|member| member.id == id).unwrap();
-    assert_eq!(changed.peer_urls, [url(14_999)]);
+    assert_eq!(changed.peer_urls, [moved]);
     assert_eq!(changed.client_urls.len(), 1);
-    let unknown = cluster.handle(0).update_member(12_345, vec![url(14_998)]).await;
+    let unknown = cluster.handle(0).update_member(12_345, vec![url(free_port())]).await;
     assert_eq!(unknown, Err(MembershipError::MemberNotFound));
     assert_eq!(cluster.identity(0).cluster_id, cluster_id(&[cluster.id(0), cluster.id(1), cluster.id(2)]));
 }
