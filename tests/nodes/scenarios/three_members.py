@@ -54,6 +54,8 @@ def run(site: Site) -> None:
     kubelet = kubelet_of(server)
     eventually(members[0], "binnacle rotate ca", "rotate ca --finish")
     eventually(members[0], "binnacle rotate ca --finish", "^3/3")
+    tokens = members[1].type("kubectl -n kube-system get secrets --output name")
+    require("bootstrap-token" not in tokens, f"tokens have outlasted their CA: {tokens}")
     eventually(server, f"test ! -e /proc/{kubelet}")
     for worker in workers:
         lease_is_renewed(members[1], worker)

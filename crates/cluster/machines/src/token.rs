@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use apimachinery::time;
+use apimachinery::views::corev1::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use kubeclient::{Api, Client, Patch};
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -22,6 +25,8 @@ pub const VARIABLE: &str = "BINNACLE_TOKEN";
 pub const USES: &str = "binnacle-members";
 const MEMBERS: &str = "system:bootstrappers:binnacle:members";
 const NODES: &str = "system:bootstrappers:binnacle:nodes";
+/// The description of a token of `binnacle node`.
+const FOR_NODES: &str = "for nodes";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 /// The first two are fixed by Kubernetes.
@@ -93,6 +98,12 @@ pub fn secrets(client: &Client) -> Api {
     client.api("", "v1", "secrets").namespace("kube-system")
 }
 
+/// Whether the Secret is that of a `JoinToken`, which is of no use once its CA is gone.
+pub fn pins_a_ca(secret: Secret<'_>) -> bool {
+    let data = secret.data();
+    data.get(USES).is_some() || data.get("description") == Some(&STANDARD.encode(FOR_NODES))
+}
+
 pub fn secret_name(id: &str) -> String {
     format!("bootstrap-token-{id}")
 }
@@ -116,7 +127,7 @@ pub async fn for_nodes(client: &Client, ca_pem: &[u8], ttl: Duration) -> Result<
     admit_nodes(client).await?;
 
     let key = random(KEY_LENGTH);
-    let more = json!({"auth-extra-groups": NODES, "description": "for nodes"});
+    let more = json!({"auth-extra-groups": NODES, "description": FOR_NODES});
     Ok(JoinToken { id: create(client, &secret_of(&key), ttl, more).await?, key, pin })
 }
 

@@ -81,8 +81,8 @@ pub(super) async fn replace_tokens(client: &Client, key: Key, id: &str, members:
         }
     }
     if key == Key::Ca {
-        let is_for_members = |secret: &&Value| Secret::of(secret).data().get(token::USES).is_some();
-        for secret in secrets(client, BOOTSTRAP_TOKEN).await?.iter().filter(is_for_members) {
+        let is_join_token = |secret: &&Value| token::pins_a_ca(Secret::of(secret));
+        for secret in secrets(client, BOOTSTRAP_TOKEN).await?.iter().filter(is_join_token) {
             match token::secrets(client).delete(meta::of(secret).name(), &DeleteOptions::default()).await {
                 Err(error) if !error.is_not_found() => return Err(error.into()),
                 _ => {}
