@@ -220,6 +220,11 @@ impl Running {
         Ok(running)
     }
 
+    /// A client in this process, with all rights.
+    pub(crate) fn admin(&self, user: &str, agent: &str) -> kubeclient::Client {
+        local_client(&self.live.api, user, &["system:masters"], agent)
+    }
+
     /// Ends the parts in order, the store last; returns the first failure.
     pub(crate) async fn stop(self) -> Result<()> {
         self.stop_draining_until(std::future::pending()).await

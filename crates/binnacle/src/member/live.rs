@@ -30,7 +30,7 @@ pub(crate) struct Live {
     pub(super) controllers: watch::Sender<controllers::Config>,
     /// Those that the API server has got after its start.
     pub(super) listeners: Tasks,
-    api: ApiServer,
+    pub(super) api: ApiServer,
     serving: CancellationToken,
 }
 
@@ -54,13 +54,6 @@ impl Live {
 
     pub(crate) fn plan(&self) -> Arc<Plan> {
         self.plan.borrow().clone()
-    }
-
-    /// In this process, with all rights.
-    pub(crate) fn admin(&self, user: &str, agent: &str) -> kubeclient::Client {
-        let identity = apiserver::User::new(user, &["system:masters", "system:authenticated"]);
-        kubeclient::Client::new(kubeclient::Transport::local(self.api.local(identity)), agent)
-            .without_warnings()
     }
 
     /// Call it when the number of members may have changed.

@@ -65,7 +65,7 @@ impl Plan {
         self.initial_cluster.len() <= 1 && self.advertised.is_none()
     }
 
-    /// Whether nobody else wants the Leases of scheduler and controllers, which then need few renewals.
+    /// Whether no other member competes for the Leases of scheduler and controllers. They renew them rarely then.
     pub(super) fn has_no_rivals(&self) -> bool {
         self.is_alone() || self.is_only_member
     }

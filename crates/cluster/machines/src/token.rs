@@ -1,6 +1,6 @@
 //! Tokens with which members and nodes join. Both are bootstrap tokens of Kubernetes, which expire.
 //!
-//! A token is `ID.KEY.PIN`. The secret of the bootstrap token is a hash of KEY, so whoever can read Secrets
+//! A token is `ID.KEY.PIN`. The secret of the bootstrap token is a hash of KEY, so a user who can read Secrets
 //! still cannot join as a member and get the cluster's keys. PIN is a hash of the CA certificate.
 
 use std::ffi::OsString;

@@ -21,6 +21,7 @@ use crate::problems::Problems;
 use crate::runtime::{self, Runtime};
 use crate::{Agent, addresses, settings};
 
+const RUNS_ALREADY: &str = "this machine's node runs already; stop it first: systemctl stop binnacle-node";
 const NO_NODE: &str =
     "this machine is no node yet; on a member, `binnacle node token` prints the command for it";
 
@@ -54,7 +55,7 @@ pub async fn join(options: &Options, invitation: Option<Invitation>) -> Result<O
         None => false,
     };
     let Some(lock) = lock else {
-        ensure!(is_renewed, "this machine's node runs already; stop it first: systemctl stop binnacle-node");
+        ensure!(is_renewed, RUNS_ALREADY);
         return Ok(None);
     };
 
@@ -118,10 +119,7 @@ pub async fn check_machine(options: &Options, cluster: &Description) -> Result<(
         Some(known) => overridden(known, options)?,
         None => new_node(options).await?,
     };
-    ensure!(
-        !Lock::is_taken(),
-        "this machine's node runs already; stop it first: systemctl stop binnacle-node"
-    );
+    ensure!(!Lock::is_taken(), RUNS_ALREADY);
     require(&node, cluster, true).await
 }
 

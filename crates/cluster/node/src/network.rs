@@ -47,8 +47,7 @@ impl Network<'_> {
         let interface = addresses::interface_of(self.address);
         let routed = routes::set_up(self.peers, self.cluster, &families, interface.as_deref()).await;
 
-        let settings =
-            serde_json::to_vec_pretty(&cni(self.own_ranges, interface.as_deref().and_then(mtu_of)))?;
+        let settings = serde_json::to_vec_pretty(&cni(self.own_ranges, mtu_of(interface.as_deref()).await))?;
         folder::create_private(&self.runtime.cni_settings)?;
         durable::write_atomically(&self.runtime.cni_settings.join(CNI_FILE), &settings, 0o644)?;
         routed
@@ -108,7 +107,7 @@ fn cni(own_ranges: &[Range], mtu: Option<u64>) -> Value {
     json!({"cniVersion": "0.4.0", "name": "binnacle", "plugins": [bridge, ports]})
 }
 
-fn mtu_of(interface: &str) -> Option<u64> {
-    let shown = tools::command("ip").args(["-json", "link", "show", "dev", interface]).output().ok()?;
-    serde_json::from_slice::<Value>(&shown.stdout).ok()?[0]["mtu"].as_u64()
+async fn mtu_of(interface: Option<&str>) -> Option<u64> {
+    let shown = tools::call("ip", &["-json", "link", "show", "dev", interface?]).await.ok()?;
+    serde_json::from_str::<Value>(&shown).ok()?[0]["mtu"].as_u64()
 }

@@ -1,4 +1,6 @@
 //! The files and flags of containerd, the kubelet and kube-proxy. The user's drop-ins override each field.
+//!
+//! The function of each program writes those of its files that have changed.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -42,7 +44,6 @@ impl Standing {
     }
 }
 
-/// Each of these functions writes the files that have changed.
 pub(crate) fn containerd(runtime: &Runtime, drop_ins: &DropIns) -> Result<Launch> {
     let runc =
         json!({"runtime_type": "io.containerd.runc.v2", "options": {"SystemdCgroup": runtime.uses_systemd}});

@@ -55,7 +55,7 @@ struct Keeper {
 /// Never ends.
 pub(super) async fn keep(started: &Started) {
     let live = &started.member.live;
-    let client = live.admin(USER, FIELD_MANAGER);
+    let client = started.member.admin(USER, FIELD_MANAGER);
     let mut dns = Dns::new(&client, live.plan.subscribe());
     let mut keeper =
         Keeper { client, served: Served::default(), is_served_fresh: false, applied: BTreeMap::new() };

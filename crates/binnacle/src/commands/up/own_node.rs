@@ -85,11 +85,10 @@ async fn join_with_retries(started: &Started) -> Agent {
 }
 
 async fn join(started: &Started) -> Result<Agent> {
-    let live = &started.member.live;
-    let admin = live.admin("binnacle:member", "binnacle-up");
+    let admin = started.member.admin("binnacle:member", "binnacle-up");
     token::admit_nodes(&admin).await?;
 
-    let invitation = Invitation { url: live.plan().api_url(), sponsor: Ok(Sponsor(admin)) };
+    let invitation = Invitation { url: started.member.live.plan().api_url(), sponsor: Ok(Sponsor(admin)) };
     let joined = node::join(&Options::default(), Some(invitation)).await?;
     joined.context("this machine's node runs already, in another process")
 }
