@@ -23,7 +23,6 @@ use machines::changes::Changes;
 use machines::roster::Roster;
 use machines::service::{OwnStore, Service, Setup};
 use pki::Pki;
-use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -127,8 +126,7 @@ impl Running {
         let ended = stop.child_token();
         // An early error must not leave the store's thread running.
         let unless_started = shutdown.clone().drop_guard();
-        let api_listener = TcpListener::bind(plan.api)
-            .await
+        let api_listener = apiserver::listen(plan.api, false)
             .with_context(|| format!("cannot listen on {} for the API server", plan.api))?;
         let certificates = certificates::issue_all(&plan, pki)?;
         let StoreThread { started: store_started, ended: store_ended } =

@@ -314,7 +314,7 @@ impl Default for Config {
             min_request_timeout: Duration::from_secs(1800),
             goaway_chance: 0.0,
             http2_max_streams_per_connection: 250,
-            connections_max: 20_000,
+            connections_max: 50_000,
             shutdown_delay: Duration::ZERO,
             serving: ServingConfig::default(),
             external_hostname: None,

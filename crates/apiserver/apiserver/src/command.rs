@@ -14,18 +14,16 @@ use apiconfig::{Config, ConfigError, TlsError};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use storage::StoreClients;
-use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 pub use crate::flags::logging::{LogFormat, LogOptions};
 use crate::{
-    ApiServer, Flags, SelfSignedError, ServeError, StartError, self_signed, server_config, while_starting,
+    ApiServer, Flags, SelfSignedError, ServeError, StartError, listen, self_signed, server_config,
+    while_starting,
 };
 
 const STORE_CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections that may wait to be accepted; the kernel lowers it to `somaxconn`.
-const BACKLOG: u32 = 4096;
 
 #[derive(Debug, thiserror::Error)]
 enum RunError {
@@ -177,14 +175,6 @@ async fn run(flags: Flags, mut warnings: Vec<String>, clients: Clients) -> Resul
     let (served, ()) = tokio::join!(serving, clients.map(|()| clients_ended.cancel()));
     stopped.cancel();
     Ok(served?)
-}
-
-fn listen(address: SocketAddr, shares_port: bool) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(shares_port)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
 }
 
 fn store_tls(config: &Config) -> Result<Option<wire::ClientTls>, RunError> {

@@ -37,6 +37,8 @@ pub use flags::Flags;
 pub use past::{ChangedKey, KeyChange, KeyChanges, KeyHistory, KeyWindow, Keys, WindowChanges};
 pub use self_signed::SelfSignedError;
 pub use server::ServeError;
+#[doc(hidden)]
+pub use server::listen;
 pub use server::starting::while_starting;
 pub use start::{start, start_with_stores};
 pub use start_error::StartError;

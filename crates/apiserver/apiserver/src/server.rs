@@ -6,6 +6,7 @@
 //! Not here: processing requests (`chain.rs`).
 
 mod buffered;
+mod handshakes;
 pub(crate) mod starting;
 
 use std::convert::Infallible;
@@ -28,16 +29,18 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tower::util::BoxCloneSyncService;
 use tracing::{debug, info, warn};
 
+use self::handshakes::Handshakes;
 use crate::{ApiServer, chain};
 
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections that may wait to be accepted; the kernel lowers it to `somaxconn`.
+const BACKLOG: u32 = 65_535;
 /// For the head of an HTTP/1 request, from the end of the previous response. Source: kube-apiserver
 /// `ReadHeaderTimeout`.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
@@ -81,7 +84,7 @@ impl ApiServer {
         let serving = &self.config().serving;
         let at_addresses = crate::tls::for_addresses(&serving.named_key_pairs, &tls)?;
         let slots = Arc::new(Semaphore::new(self.config().connections_max));
-        let connections = self.tasks().group();
+        let (connections, handshakes) = (self.tasks().group(), Handshakes::default());
         let drain = self.drain_signal(shutdown);
         let cut = CancellationToken::new();
         let _cut_at_the_latest = cut.clone().drop_guard();
@@ -93,12 +96,20 @@ impl ApiServer {
                 accepted = accept(&listener, &slots) => accepted,
             };
             let Some((stream, peer, slot)) = accepted else { continue };
-            let own = stream.local_addr().ok().and_then(|local| at_addresses.get(&local.ip().to_canonical()));
-            let acceptor = TlsAcceptor::from(own.unwrap_or(&tls).clone());
+            let local = stream.local_addr().ok().map(|local| local.ip());
+            let tls = local.and_then(|local| at_addresses.get(&local.to_canonical())).unwrap_or(&tls).clone();
+            let ticket = handshakes.ticket(peer.ip(), local);
             let (server, drain, cut) = (self.clone(), drain.clone(), cut.clone());
             connections.spawn_isolated("connection", async move {
+                let served = async {
+                    match ticket.accept(stream, tls).await {
+                        // Boxed, so that a connection is small while it waits for its handshake.
+                        Ok(stream) => Box::pin(server.connection(stream, peer, drain)).await,
+                        Err(error) => debug!(%peer, %error, "TLS handshake failed"),
+                    }
+                };
                 tokio::select! {
-                    () = server.connection(stream, peer, acceptor, drain) => {}
+                    () = served => {}
                     () = cut.cancelled() => debug!(%peer, "connection dropped"),
                 }
                 drop(slot);
@@ -155,18 +166,7 @@ impl ApiServer {
 
     /// Serves one connection until either side closes it. After `drain`, or when a request has triggered it, no new
     /// request is accepted (GOAWAY on HTTP/2) and current ones are finished.
-    async fn connection(
-        &self,
-        stream: TcpStream,
-        peer: SocketAddr,
-        acceptor: TlsAcceptor,
-        drain: CancellationToken,
-    ) {
-        let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return debug!(%peer, %error, "TLS handshake failed"),
-            Err(_) => return debug!(%peer, "TLS handshake timed out"),
-        };
+    async fn connection(&self, stream: TlsStream<TcpStream>, peer: SocketAddr, drain: CancellationToken) {
         let (_, session) = stream.get_ref();
         let certificates = session
             .peer_certificates()
@@ -238,6 +238,16 @@ impl ApiServer {
             .initial_connection_window_size(1024 * 1024);
         builder
     }
+}
+
+/// Unlike `TcpListener::bind`, it lets all nodes connect at once.
+#[doc(hidden)]
+pub fn listen(address: SocketAddr, shares_port: bool) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(shares_port)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// Accepts the next connection and reserves its slot; `None` after an error, following a pause.

@@ -25,10 +25,11 @@ use rustls::ServerConfig;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{HANDSHAKE_TIMEOUT, accept};
+use super::accept;
+use super::handshakes::{HANDSHAKE_TIMEOUT, Handshakes};
 use crate::endpoints::health;
 
 const CONNECTIONS_MAX: usize = 1_000;
@@ -80,22 +81,23 @@ fn refuse_all<'a>(
     done: &'a CancellationToken,
 ) -> BoxFuture<'a, Infallible> {
     Box::pin(async move {
-        let acceptor = TlsAcceptor::from(tls.clone());
+        let handshakes = Handshakes::default();
         let (slots, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("API server"));
         loop {
-            let Some((stream, _, slot)) = accept(listener, &slots).await else { continue };
-            let (acceptor, done) = (acceptor.clone(), done.clone());
+            let Some((stream, peer, slot)) = accept(listener, &slots).await else { continue };
+            let ticket = handshakes.ticket(peer.ip(), stream.local_addr().ok().map(|local| local.ip()));
+            let (tls, done) = (tls.clone(), done.clone());
             tasks.spawn_isolated("connection before the start", async move {
-                connection(stream, acceptor, respond, done).await;
+                if let Ok(stream) = ticket.accept(stream, tls).await {
+                    connection(stream, respond, done).await;
+                }
                 drop(slot);
             });
         }
     })
 }
 
-async fn connection(stream: TcpStream, acceptor: TlsAcceptor, respond: Responder, done: CancellationToken) {
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
-    let Ok(Ok(stream)) = handshake else { return };
+async fn connection(stream: TlsStream<TcpStream>, respond: Responder, done: CancellationToken) {
     let service = service_fn(move |request: Request<Incoming>| {
         ready(Ok::<_, Infallible>(respond(request.uri().path())))
     });
