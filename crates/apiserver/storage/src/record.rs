@@ -11,6 +11,7 @@ mod encoded;
 mod opened;
 mod outline;
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::hash::Hash;
 use std::ops::Range;
@@ -71,6 +72,8 @@ pub(crate) struct Selectable {
 #[derive(Default)]
 struct OtherForms {
     protobuf: OnceLock<Text>,
+    /// The metadata is the beginning of that message.
+    metadata_protobuf_size_bytes: OnceLock<usize>,
     /// The text and the message, for compat.rs.
     unpacked: OnceLock<Box<[OnceLock<Bytes>; 2]>>,
     /// The object in the versions of other resources, at most one per served version. They are kept as long as the
@@ -158,6 +161,17 @@ impl Record {
 
     pub fn size_bytes(&self) -> usize {
         self.text.size_bytes()
+    }
+
+    /// That of `Opened::tail`.
+    #[doc(hidden)]
+    pub fn tail_size_bytes(&self) -> usize {
+        self.size_bytes() - self.layout.tail as usize
+    }
+
+    #[doc(hidden)]
+    pub fn metadata_size_bytes(&self) -> usize {
+        range(self.layout.metadata).len()
     }
 
     /// The whole object in its stored form, as it is held.
@@ -266,21 +280,36 @@ impl Record {
         let text = self.text.read();
         let mut message = encode(type_name, &text)?;
         message.shrink_to_fit();
+        if let Some(part) = protobuf::only_metadata(&message) {
+            self.others().metadata_protobuf_size_bytes.get_or_init(|| part.len());
+        }
         Ok(made.get_or_init(|| hold(message, self.layout.family(&text).map(|family| (family, "protobuf")))))
     }
 
     /// The protobuf message of the `PartialObjectMetadata`. It is not kept, unless as a part of the whole message.
     #[doc(hidden)]
     pub fn metadata_protobuf(&self) -> Result<Vec<u8>, EncodeError> {
-        let whole = self.others.get().and_then(|others| others.protobuf.get()).map(Text::read);
-        if let Some(part) = whole.as_deref().and_then(protobuf::only_metadata) {
-            return Ok(part.to_vec());
+        let whole = self.others.get().and_then(|others| others.protobuf.get());
+        if let Some((whole, size_bytes)) = whole.zip(self.metadata_protobuf_size_bytes()) {
+            return Ok(match whole.read() {
+                Cow::Borrowed(whole) => whole[..size_bytes].to_vec(),
+                Cow::Owned(mut whole) => {
+                    whole.truncate(size_bytes);
+                    whole
+                }
+            });
         }
 
         let metadata = encode("meta.v1.ObjectMeta", self.open().metadata())?;
         let mut out = protobuf::Writer::with_capacity(metadata.len() + 6);
         out.bytes(1, &metadata);
         Ok(out.into_bytes())
+    }
+
+    /// That of `metadata_protobuf`, if it is known without encoding.
+    #[doc(hidden)]
+    pub fn metadata_protobuf_size_bytes(&self) -> Option<usize> {
+        self.others.get()?.metadata_protobuf_size_bytes.get().copied()
     }
 
     /// The object in the version of `resource`. `make` is called once; `None` means that the versions do not differ.

@@ -3,6 +3,7 @@
 //! Invariant: JSON responses copy the text of records; trees are only needed for table cells and YAML.
 //! Not here: selecting objects (crates/apiserver/storage); choosing the format, and gzip (crates/apiserver/apirequest).
 
+mod content;
 mod list_body;
 mod table_body;
 
@@ -26,7 +27,8 @@ use storage::object::Object;
 use storage::record::Record;
 use storage::resources::{PODS, ResourceId};
 
-use list_body::{Content, Head, ListBody};
+use content::{Content, Form};
+use list_body::{Head, ListBody};
 use table_body::TableBody;
 
 const PARTIAL: &str = "PartialObjectMetadata";
@@ -112,6 +114,7 @@ pub(crate) fn list(
     items: Vec<Arc<Record>>,
 ) -> Result<Response<Body>, Status> {
     let mut metadata = list_meta.to_value();
+    let content = |form| Content { resource: resource.clone(), form };
     let body = match output.shape {
         Shape::Table(version) => return table(output, resource, version, &metadata, items),
         Shape::Metadata(version) => {
@@ -120,14 +123,11 @@ pub(crate) fn list(
                 api_version: format!("meta.k8s.io/{version}"),
                 metadata,
             };
-            let resource = resource.clone();
             if output.format == Format::Protobuf {
-                ListBody::protobuf(&head, items, Box::new(move |record| metadata_message(&resource, record)))?
+                ListBody::protobuf(&head, items, content(Form::ProtobufMetadata))?
             } else {
                 let before = [&begin(PARTIAL, &head.api_version)[..], b"\"metadata\":"].concat();
-                let content: Content =
-                    Box::new(move |record| Ok(shown_metadata(&resource, record.open().into_metadata())));
-                ListBody::json(&head, items, before, content, b"}")?
+                ListBody::json(&head, items, before, content(Form::JsonMetadata), b"}")?
             }
         }
         Shape::Object => {
@@ -139,13 +139,10 @@ pub(crate) fn list(
             }
 
             let head = Head { kind: &resource.list_kind, api_version: resource.api_version(), metadata };
-            let type_name = resource.type_name;
             if output.format == Format::Protobuf {
-                let content: Content =
-                    Box::new(move |record| Ok(record.protobuf(type_name).map_err(Status::internal)?.read()));
-                ListBody::protobuf(&head, items, content)?
+                ListBody::protobuf(&head, items, content(Form::Protobuf))?
             } else {
-                ListBody::json(&head, items, before, Box::new(|record| Ok(record.open().into_tail())), b"")?
+                ListBody::json(&head, items, before, content(Form::Json), b"")?
             }
         }
     };

@@ -1,7 +1,6 @@
 //! The body of a list, as JSON or protobuf. It is written in chunks while it is sent, so the memory use does not depend
 //! on the length of the list.
 
-use std::borrow::Cow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,11 +14,10 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use storage::record::Record;
 
+use super::content::Content;
+
 /// Minimum size of a chunk, except the last one.
 const PIECE_BYTES_MIN: usize = 64 * 1024;
-
-/// What a list shows of a record. It is called twice, first to learn the length of the body.
-pub(super) type Content = Box<dyn for<'a> Fn(&'a Record) -> Result<Cow<'a, [u8]>, Status> + Send>;
 
 pub(super) struct Head<'a> {
     pub(super) kind: &'a str,
@@ -60,7 +58,7 @@ impl ListBody {
         let commas = items.len().saturating_sub(1);
         let mut left = begin.len() + commas + JSON_END.len();
         for record in &items {
-            left += before.len() + content(record)?.len() + after.len();
+            left += before.len() + content.size_bytes(record)? + after.len();
         }
         Ok(ListBody {
             begin,
@@ -87,7 +85,7 @@ impl ListBody {
 
         let mut items_bytes = 0;
         for record in &items {
-            let size_bytes = content(record)?.len();
+            let size_bytes = content.size_bytes(record)?;
             items_bytes += field_head(number, size_bytes).len() + size_bytes;
         }
 
@@ -109,7 +107,7 @@ impl ListBody {
                 break;
             };
 
-            let content = (self.content)(&record)?;
+            let content = self.content.of(&record)?;
             match &self.framing {
                 Framing::Json { before, after } => {
                     let comma: &[u8] = if self.items.len() > 0 { b"," } else { b"" };
@@ -166,7 +164,9 @@ impl Body for ListBody {
 
 #[cfg(test)]
 mod tests {
+    use super::super::content::Form;
     use super::*;
+    use apimachinery::kinds;
     use serde_json::json;
     use storage::record::Encoded;
 
@@ -177,6 +177,10 @@ mod tests {
         bytes
     }
 
+    fn content(form: Form) -> Content {
+        Content { resource: kinds::find("", "v1", "configmaps").unwrap().clone(), form }
+    }
+
     fn head(kind: &'static str, api_version: &str) -> Head<'static> {
         Head { kind, api_version: api_version.to_owned(), metadata: json!({"resourceVersion": "7"}) }
     }
@@ -184,7 +188,7 @@ mod tests {
     #[test]
     fn pieces_make_the_list_that_its_tree_gives() {
         for count in [0, 1, 2, 3_000] {
-            let map = |number: usize| json!({"metadata": {"name": number.to_string()}, "data": {"a": "x".repeat(number % 200)}});
+            let map = |number: usize| json!({"metadata": {"name": number.to_string(), "namespace": "a"}, "data": {"a": "x".repeat(number % 2000)}});
             let maps: Vec<Value> = (0..count).map(map).collect();
             let records: Vec<_> =
                 maps.iter().map(|map| Arc::new(Record::new(&Encoded::of(map), 0))).collect();
@@ -192,19 +196,22 @@ mod tests {
             let of_objects = head("ConfigMapList", "v1");
             let of_metadata = head("PartialObjectMetadataList", "meta.k8s.io/v1");
             let check_metadata = || {
-                let content: Content = Box::new(|record| Ok(record.metadata_protobuf().unwrap().into()));
-                let body = ListBody::protobuf(&of_metadata, records.clone(), content).unwrap();
-                assert_eq!(whole(body), protobuf::encode_object(&list(&of_metadata)).unwrap());
+                let body = ListBody::protobuf(&of_metadata, records.clone(), content(Form::ProtobufMetadata));
+                assert_eq!(whole(body.unwrap()), protobuf::encode_object(&list(&of_metadata)).unwrap());
+
+                let (before, content) = (b"{\"metadata\":".to_vec(), content(Form::JsonMetadata));
+                let body = ListBody::json(&of_metadata, records.clone(), before, content, b"}").unwrap();
+                let mut expected = list(&of_metadata);
+                expected["items"] = maps.iter().map(|map| json!({"metadata": map["metadata"]})).collect();
+                assert_eq!(whole(body), expected.to_string().into_bytes());
             };
 
-            let content: Content = Box::new(|record| Ok(record.open().into_tail()));
-            let body = ListBody::json(&of_objects, records.clone(), b"{".to_vec(), content, b"").unwrap();
+            let body = ListBody::json(&of_objects, records.clone(), b"{".to_vec(), content(Form::Json), b"")
+                .unwrap();
             assert_eq!(whole(body), list(&of_objects).to_string().into_bytes());
             check_metadata();
 
-            let content: Content =
-                Box::new(|record| Ok(record.protobuf("core.v1.ConfigMap").unwrap().read()));
-            let body = ListBody::protobuf(&of_objects, records.clone(), content).unwrap();
+            let body = ListBody::protobuf(&of_objects, records.clone(), content(Form::Protobuf)).unwrap();
             assert_eq!(whole(body), protobuf::encode_object(&list(&of_objects)).unwrap());
             // Now it is cut out of the whole message.
             check_metadata();
