@@ -6,7 +6,7 @@ use apimachinery::{Value, meta};
 use apirequest::Body;
 use apirequest::negotiate::{self, OutputFormat};
 use apirequest::options::{
-    DeleteOptions, Freshness, IGNORE_READ_ERROR, ListOptions, WriteOptions, invalid_delete,
+    DeleteOptions, FieldValidation, Freshness, IGNORE_READ_ERROR, ListOptions, WriteOptions, invalid_delete,
 };
 use auth::authz::{Attributes, Decision};
 use futures_util::{StreamExt, stream};
@@ -54,18 +54,26 @@ pub(super) async fn replace(mut call: Call<'_>, part: Part) -> Result<Response<B
     let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
     let bytes = call.request.read_body().await?;
     let expected = Expected::of(&call.resource);
-    let (mut value, empty) =
-        body::read(&expected, &call.content_type(), &bytes, options.field_validation, call.request.notes())?;
-    body::place(&mut value, &call.namespace)?;
-    body::check_name(&value, &call.name)?;
+    let (content_type, notes) = (call.content_type(), call.request.notes());
+    let read = |validation| -> Result<_, Status> {
+        let (mut value, empty) = body::read(&expected, &content_type, &bytes, validation, notes)?;
+        body::place(&mut value, &call.namespace)?;
+        body::check_name(&value, &call.name)?;
+        Ok((value, empty))
+    };
+    let (value, empty) = read(options.field_validation)?;
+
+    // Few updates need a second attempt. Those read the body again, so that the others need no copy.
+    let mut unused = Some(value);
+    let mut sent = || unused.take().map_or_else(|| Ok(read(FieldValidation::Ignore)?.0), Ok);
+
     let registry = call.server.registry();
     let write = Write { empty_fields: empty.into(), ..call.write(options) };
-    let mut edit = |_: &Value| Ok(value.clone());
-    let updated = registry.update(&write, &call.name, part, Source::Whole, &mut edit).await?;
+    let updated = registry.update(&write, &call.name, part, Source::Whole, &mut |_: &Value| sent()).await?;
     let (code, object) = match updated {
         Updated::Object(object) => (StatusCode::OK, object),
         Updated::Missing => {
-            let value = registry.creatable(&write, &call.name, part, value)?;
+            let value = registry.creatable(&write, &call.name, part, sent()?)?;
             call.authorize_create().await?;
             let created = call.server.registry().create_at(&write, &call.name, value).await?;
             (StatusCode::CREATED, created)
