@@ -23,6 +23,7 @@ const LARGE_RUNNING_MAX: usize = 3;
 /// While this many keys of a controller wait for the watches to bring their writes, it gets no more plans. So writers
 /// slow down when readers lag.
 const WAITING_MAX: usize = 256;
+const ITEMS_RESERVED: usize = 128;
 const BACKOFF_MS: u64 = 10;
 const BACKOFF_MS_MAX: u64 = 60_000;
 /// Number of consecutive plans, and the pause between them from then on. So a large rollout updates its status a few
@@ -325,6 +326,11 @@ impl Queue {
             }
             Some(_) => drop(self.items.remove(task)),
             None => {}
+        }
+
+        // The deletion of a namespace queues all its pods at once.
+        if self.items.capacity() > 8 * self.items.len().max(ITEMS_RESERVED) {
+            self.items.shrink_to(2 * self.items.len());
         }
     }
 }
