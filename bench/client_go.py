@@ -98,28 +98,46 @@ def serving(programs: Programs, asked: argparse.Namespace) -> Iterator[tuple[Ser
             servers.kill()
 
 
+@contextmanager
+def resting(command: list[str]) -> Iterator[subprocess.Popen[str]]:
+    """A part of the storm, once it waits for the kill."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
+        try:
+            assert load.stdout
+            if load.stdout.readline() != "rest\n":
+                raise RuntimeError("the load has failed")
+            yield load
+        finally:
+            load.kill()
+
+
 def storm(programs: Programs, asked: argparse.Namespace) -> list[str]:
+    """The servers are killed if they take twice their memory at rest, as under a limit of their cgroup."""
     with (
         serving(programs, asked) as (servers, command),
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load,
+        resting(command) as nodes,
+        resting([*command[:-1], "leader"]) as leader,
     ):
-        assert load.stdin and load.stdout
-        if load.stdout.readline() != "rest\n":
-            raise RuntimeError("the load has failed")
         time.sleep(15)
-        resting = servers.mebibytes("VmRSS")
+        at_rest = servers.mebibytes("VmRSS")
 
         servers.kill()
-        print(file=load.stdin, flush=True)
+        for load in (leader, nodes):
+            print(file=load.stdin, flush=True)
         servers.start()
-        try:
-            seconds = load.communicate(timeout=300)[0].split()
-        except subprocess.TimeoutExpired:
-            load.kill()
-            seconds = load.communicate()[0].split()
 
-        seconds += ["never"] * (4 - len(seconds))
-        return [*seconds, str(resting), str(servers.mebibytes("VmHWM"))]
+        deadline = time.monotonic() + 300
+        while (peak := servers.mebibytes("VmHWM")) <= 2 * at_rest and time.monotonic() < deadline:
+            if leader.poll() is not None and nodes.poll() is not None:
+                break
+            time.sleep(0.1)
+
+        seconds = []
+        for load, figures in ((leader, 1), (nodes, 3)):
+            load.kill()
+            assert load.stdout
+            seconds += [*load.stdout.read().split(), *["never"] * figures][:figures]
+        return [*seconds, str(at_rest), str(peak)]
 
 
 def plot(path: Path, systems: dict[str, dict[str, Phase]]) -> None:

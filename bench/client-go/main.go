@@ -1,7 +1,7 @@
 // What real clients do to an API server: client-go, protobuf, HTTP/2, and for each node an identity, a connection and
 // watches. A user's token is its name.
 //
-// Usage: load URL PID,PID NODES PODS [storm | unrelated | watches]. It prints a line for each phase: name, operations,
+// Usage: load URL PID,PID NODES PODS [leader | storm | unrelated | watches]. It prints a line for each phase: name, operations,
 // seconds, and the servers' CPU seconds and MiB.
 package main
 
@@ -51,14 +51,23 @@ type client struct {
 	coordination *coordinationclient.CoordinationV1Client
 }
 
+// machines counts the clients that have an address of their own.
+var machines atomic.Uint32
+
+// connect makes a client on a machine of its own.
 func connect(user string) client {
+	number := machines.Add(1)
+	return connectFrom(net.IPv4(127, 1+byte(number>>16), byte(number>>8), byte(number)), user)
+}
+
+func connectFrom(address net.IP, user string) client {
 	config := &rest.Config{
 		Host:               os.Args[1],
 		BearerToken:        user,
 		QPS:                -1,
 		DisableCompression: true,
 		// client-go shares no connection that has a dialer of its own.
-		Dial:            (&net.Dialer{}).DialContext,
+		Dial:            (&net.Dialer{LocalAddr: &net.TCPAddr{IP: address}}).DialContext,
 		TLSClientConfig: rest.TLSClientConfig{Insecure: true},
 		ContentConfig:   rest.ContentConfig{ContentType: protobuf},
 	}
@@ -198,6 +207,9 @@ func main() {
 	pods := must(strconv.Atoi(os.Args[4]))
 	admin := connect("admin")
 	switch os.Args[len(os.Args)-1] {
+	case "leader":
+		lead()
+		return
 	case "storm":
 		storm(admin, nodes, pods)
 		return

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -107,7 +108,15 @@ func renew(leases coordinationclient.LeaseInterface, name string, period time.Du
 	}
 }
 
-// storm prints "rest" when all watch. The caller then kills the servers, sends a line, and starts them again.
+// lead runs on the machine of the API server, as with kubeadm. In the process of the nodes it would wait for their goroutines.
+func lead() {
+	var leader comeback
+	elections := connectFrom(net.IPv4(127, 0, 0, 1), "system:kube-controller-manager").coordination.Leases("kube-system")
+	must(elections.Create(ctx, &coordination.Lease{ObjectMeta: meta.ObjectMeta{Name: "kube-controller-manager"}}, create))
+	go renew(elections, "kube-controller-manager", 2*time.Second, leader.expect())
+	report(&leader)
+}
+
 func storm(admin client, nodes, pods int) {
 	kubelets := make([]client, nodes)
 	parallel(nodes, 8, func(i int) {
@@ -119,10 +128,7 @@ func storm(admin client, nodes, pods int) {
 	parallel(pods, 16, func(i int) { must(admin.Pods("default").Create(ctx, pod(i, nodes), create)) })
 
 	var started sync.WaitGroup
-	var leader, leases, ofNodes, ofPods comeback
-	elections := connect("system:kube-controller-manager").coordination.Leases("kube-system")
-	must(elections.Create(ctx, &coordination.Lease{ObjectMeta: meta.ObjectMeta{Name: "kube-controller-manager"}}, create))
-	go renew(elections, "kube-controller-manager", 2*time.Second, leader.expect())
+	var leases, ofNodes, ofPods comeback
 
 	started.Add(3*nodes + informers)
 	for i, kubelet := range kubelets {
@@ -135,12 +141,15 @@ func storm(admin client, nodes, pods int) {
 		go reflect(connect("system:kube-controller-manager"), "pods", "", &started, ofPods.expect())
 	}
 	started.Wait()
+	report(&leases, &ofNodes, &ofPods)
+}
 
+// report prints "rest". The caller then kills the servers, sends a line, and starts them again.
+func report(all ...*comeback) {
 	fmt.Println("rest")
 	must(os.Stdin.Read(make([]byte, 1)))
 	killed := time.Now()
 
-	all := []*comeback{&leader, &leases, &ofNodes, &ofPods}
 	for _, each := range all {
 		each.killed.Store(&killed)
 	}
