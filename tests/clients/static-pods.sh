@@ -109,7 +109,10 @@ kubeadm token create --print-join-command --certificate-key "$key" >join.new
 mv join.new join
 second_has joined
 for pod in "${programs[@]/%/-first}" "${programs[@]/%/-second}"; do
-  kubectl wait -n kube-system --for=create --for=condition=Ready "pod/$pod" --timeout=180s >/dev/null || fail "$pod is not ready"
+  # kubectl 1.34 heeds only the last --for.
+  for state in create condition=Ready; do
+    kubectl wait -n kube-system --for=$state "pod/$pod" --timeout=180s >/dev/null || fail "$pod is not ready"
+  done
 done
 members() {
   kubectl exec -n kube-system etcd-first -- binnacle ctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \

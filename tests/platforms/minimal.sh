@@ -12,6 +12,7 @@ if [ -z "${IN_OWN_MOUNTS:-}" ]; then
 
   # Cargo needs the certificates to fetch crates.
   debootstrap --variant=minbase --include=ca-certificates,gcc,libc6-dev bookworm "$root" >/dev/null
+  chmod 755 "$root" # mktemp lets only root enter it
   echo '127.0.0.1 localhost' >"$root/etc/hosts" # Debian's installer writes it
   chroot "$root" useradd --create-home user
   mkdir -p "$root"/home/user/{binnacle,.cargo} "$root/opt/rust"

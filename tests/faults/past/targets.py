@@ -1,5 +1,6 @@
 """The targets of a backup, and what can go wrong with them."""
 
+import hashlib
 import os
 import re
 import shutil
@@ -97,7 +98,9 @@ class Bucket:
 
     def write(self, name: str, content: bytes) -> None:
         Path("object").write_bytes(content)
-        must(*self.curl(f"/prod/{name}", "-X", "PUT", "--data-binary", "@object"))
+        # curl 7.88 signs the hash of the body, but does not send it.
+        digest = f"x-amz-content-sha256: {hashlib.sha256(content).hexdigest()}"
+        must(*self.curl(f"/prod/{name}", "-X", "PUT", "-H", digest, "--data-binary", "@object"))
 
     def delete(self, name: str) -> None:
         must(*self.curl(f"/prod/{name}", "-X", "DELETE"))
