@@ -4,10 +4,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=aarch64-unknown-linux-gnu
-program=target/cross/$target/debug/binnacle
+program=target/cross/$target/release/binnacle
 
-PATH="$PWD/target/clients/cross/bin:$PATH" RUSTFLAGS="-D warnings" cargo build --locked --target $target \
-  --target-dir target/cross --config profile.dev.opt-level=0 --config "target.$target.linker='aarch64-linux-gnu-gcc'"
+# Without optimization, the README's `explain drain` takes many minutes under qemu.
+PATH="$PWD/target/clients/cross/bin:$PATH" RUSTFLAGS="-D warnings" cargo build --locked --release --target $target \
+  --target-dir target/cross --config "target.$target.linker='aarch64-linux-gnu-gcc'"
 
 # The program starts itself, so the kernel must hand it to qemu: an ELF file has its machine at byte 18.
 export INTERPRETER=":arm64:M:18:\xb7\x00::$(command -v qemu-aarch64):" QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
