@@ -41,9 +41,14 @@ const PREPARATION: Suite = Suite {
     script: "cargo build --workspace --all-targets --locked; .ci/install deep",
 };
 
-/// With `--package` instead, cargo would choose other features and compile everything once more.
+/// With `--package` instead, cargo would choose other features and compile everything once more. Cargo also succeeds
+/// if all chosen tests are ignored, or none is chosen.
 const PRELUDE: &str = r#"
-    suite() { cargo test --workspace --locked --test "$@"; }
+    suite() {
+      cargo test --workspace --locked --test "$@" | awk '
+        { print; fflush() }
+        /^test result: ok\. 0 passed/ { print "no test has run"; exit 1 }'
+    }
     export PATH="$PWD/target/clients/go:$PATH" GOTOOLCHAIN=local
     etcd=$PWD/target/clients/etcd-3.6
 "#;
@@ -132,7 +137,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "degree",
         about: "distance, narrow links, proxies and hanging disks, in the simulation and on real processes",
-        script: "suite swarm -- --ignored; SEEDS=30 suite swarm any_matrix
+        script: "suite swarm -- --ignored; SEEDS=30 suite swarm any_matrix -- --ignored
                  target/debug/faults degree --megabytes 10 --repeats 1",
     },
     Suite {
@@ -143,7 +148,8 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "crash",
         about: "more crash points of the log and of a member's directory",
-        script: "CRASH_STATES=100000 suite write_ahead_log; CRASH_STATES=40000 suite member_directory",
+        script: "CRASH_STATES=100000 suite write_ahead_log
+                 CRASH_STATES=40000 suite member_directory -- --ignored",
     },
     Suite {
         name: "load",
@@ -281,10 +287,13 @@ mod tests {
         let suites = [
             suite("first", "false; true"),
             suite("missing", "no-such-program | cat"),
+            suite("ignored", "cargo() { echo 'test result: ok. 0 passed; 0 failed; 1 ignored'; }; suite x"),
+            suite("red", "cargo() { echo 'test result: FAILED. 1 passed; 1 failed'; false; }; suite x"),
+            suite("green", "cargo() { echo 'test result: ok. 10 passed; 0 failed'; }; suite x"),
             suite("last", "echo ran"),
         ];
         let error = run_all(&suites.each_ref(), &dir, &dir).unwrap_err();
-        assert_eq!(error.to_string(), "failed: first, missing");
+        assert_eq!(error.to_string(), "failed: first, missing, ignored, red");
         assert_eq!(fs::read_to_string(dir.join("last.log")).unwrap(), "ran\n");
         fs::remove_dir_all(dir).unwrap();
     }

@@ -180,7 +180,7 @@ impl Soak<'_> {
         // Uses the features of the whole workspace, so that existing builds are reused.
         let output = Command::new(crate::cargo())
             .args(["test", "--quiet", "--locked", "--workspace", "--test", target, test])
-            .args(["--", "--nocapture"])
+            .args(["--", "--include-ignored", "--nocapture"])
             .env(suite.seed, seed.to_string())
             .env(amount_name, amount.to_string())
             // With one thread, the test harness would print the test's name before its output.
