@@ -63,6 +63,9 @@ fn describe(recovery: &Recovery) {
     if recovery.has_diverged {
         say("Its data was found to differ from that of the other members.");
     }
+    if recovery.was_removed {
+        say("It was removed from its cluster, so it lacks all writes since then.");
+    }
     if recovery.removed.is_empty() {
         return;
     }

@@ -3,13 +3,14 @@
 //! ```text
 //! <data-dir>/member/identity     cluster and member id, checksummed, written once
 //!                   lineage      the identity of the history (lineage.rs), checksummed
+//!                   ancestors    the lineages that this one has superseded, checksummed
 //!                   lock         held while a process has the directory open
 //!                   wal/         the log
 //!                   state.redb   the state file; state.redb.incoming while a snapshot is received,
 //!                                state.redb.defrag during a defragmentation
 //!                   index        a checkpoint of a large index; index.new while it is written
 //!                   quarantine   present while the member must not vote (quarantine.rs)
-//!                   forced, diverged   see `Mark`
+//!                   forced, diverged, removed, contested   see `Mark`
 //! ```
 //! Invariant: a file appears under its name only whole and fsynced. Drawn in docs/internals/formats.md.
 
@@ -61,6 +62,10 @@ pub(crate) enum Mark {
     Forced,
     /// The data differs from that of a majority.
     Diverged,
+    /// The member was removed, or a recovery or restore has superseded its cluster.
+    Removed,
+    /// The data is restored, and the cluster that it comes from was still running at an earlier start.
+    Contested,
 }
 
 impl Mark {
@@ -68,6 +73,8 @@ impl Mark {
         match self {
             Mark::Forced => "forced",
             Mark::Diverged => "diverged",
+            Mark::Removed => "removed",
+            Mark::Contested => "contested",
         }
     }
 }
@@ -159,6 +166,17 @@ impl DataDir {
         write_whole(&*self.disk, &self.root, "lineage", with_checksum(&lineage.to_string()).as_bytes())
     }
 
+    /// A damaged file counts as empty, because it is written again at each start.
+    pub(crate) fn read_ancestors(&self) -> Vec<Lineage> {
+        let bytes = read_whole(&*self.disk, &self.root.join("ancestors")).ok().flatten().unwrap_or_default();
+        String::from_utf8_lossy(&bytes).split_inclusive('\n').filter_map(parse_lineage_line).collect()
+    }
+
+    pub(crate) fn set_ancestors(&self, ancestors: &[Lineage]) -> io::Result<()> {
+        let lines: String = ancestors.iter().map(|lineage| with_checksum(&lineage.to_string())).collect();
+        write_whole(&*self.disk, &self.root, "ancestors", lines.as_bytes())
+    }
+
     pub(crate) fn has(&self, mark: Mark) -> Result<bool, StartError> {
         let path = self.root.join(mark.file_name());
         exists(&*self.disk, &path).map_err(|source| StartError::Io { path, source })
@@ -220,13 +238,15 @@ fn with_checksum(text: &str) -> String {
     format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
+fn parse_lineage_line(line: &str) -> Option<Lineage> {
+    line.split(' ').next().filter(|text| with_checksum(text) == line).and_then(Lineage::parse)
+}
+
 fn read_lineage(disk: &dyn Disk, path: &Path) -> Result<Option<Lineage>, StartError> {
     let read = read_whole(disk, path).map_err(|source| StartError::Io { path: path.to_owned(), source })?;
     let Some(bytes) = read else { return Ok(None) };
 
-    let line = String::from_utf8_lossy(&bytes);
-    let text = line.split(' ').next().filter(|text| with_checksum(text) == line);
-    match text.and_then(Lineage::parse) {
+    match parse_lineage_line(&String::from_utf8_lossy(&bytes)) {
         Some(lineage) => Ok(Some(lineage)),
         None => {
             let advice =

@@ -459,7 +459,7 @@ mod tests {
 
     #[test]
     fn a_panic_while_the_state_file_is_written_ends_the_member_with_its_text() {
-        let fatal = Fatal::new();
+        let fatal = Fatal::default();
         assert!(or_fatal(&fatal, || true) && !fatal.is_set());
         let empty: Vec<u8> = Vec::new();
         assert!(!or_fatal(&fatal, || empty[..3].is_empty()));

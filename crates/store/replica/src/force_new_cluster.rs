@@ -6,8 +6,8 @@
 //! Cluster and member id stay, as in etcd, and a new lineage begins.
 //!
 //! The other members count as removed: this member refuses their calls, and a former member that is started on its old
-//! directory ends when it hears this. Two of three members that cannot reach this one are still a majority of the old
-//! cluster; their directories do not tell them that it was replaced.
+//! directory stops for good when it hears this. Two of three members that have never reached this one are still a
+//! majority of the old cluster; their directories do not tell them that it was replaced.
 //!
 //! Invariants:
 //! - Nothing is written if another member follows a leader. A member that does not answer is asked again until a

@@ -82,6 +82,26 @@ impl Handle {
         self.parts.cluster.peers.lineage.get()
     }
 
+    /// The lineages that `set_ancestors` has named, also before a restart.
+    #[doc(hidden)]
+    pub fn ancestors(&self) -> Vec<Lineage> {
+        self.parts.cluster.peers.lineage.ancestors()
+    }
+
+    /// From now on, members of these lineages that call this one are told that they were removed.
+    #[doc(hidden)]
+    pub fn set_ancestors(&self, ancestors: &[Lineage]) -> std::io::Result<()> {
+        self.parts.cluster.peers.lineage.set_ancestors(ancestors)
+    }
+
+    /// Whether the leader of another cluster with the same CA counts this member's address among its own.
+    #[doc(hidden)]
+    pub fn hears_foreign_leader(&self) -> bool {
+        let cluster = &self.parts.cluster;
+        let last_call = *cluster.peers.lineage.last_foreign_leader.lock();
+        last_call.is_some_and(|at| at.elapsed() < 3 * cluster.config.answer_timeout())
+    }
+
     /// Whether `fatal` has resolved because this member's data is not that of its cluster.
     #[doc(hidden)]
     pub fn has_diverged(&self) -> bool {
@@ -130,6 +150,9 @@ impl Handle {
 
     /// After this, `read` includes everything that any member acknowledged before the call.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        if self.parts.fatal.is_stale() {
+            return Err(ReadError::Stopped);
+        }
         if self.decides_alone() {
             return Ok(());
         }

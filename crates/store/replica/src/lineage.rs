@@ -115,7 +115,7 @@ impl Lineage {
         (self.id == 0).then_some(self.first_state)
     }
 
-    fn is_blank(self) -> bool {
+    pub(crate) fn is_blank(self) -> bool {
         self.origin == Origin::Founded && self.id == 0
     }
 

@@ -1,22 +1,49 @@
-//! The lineage of this member, in memory and in its data directory.
+//! The lineage of this member and those that it has superseded, in memory and in its data directory.
 
 use std::io;
 use std::sync::Arc;
 
 use mvcc::{Proposal, Store};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, Mark};
 use crate::lineage::Lineage;
 
 pub(crate) struct OwnLineage {
     current: Mutex<Lineage>,
+    ancestors: Mutex<Vec<Lineage>>,
+    /// Whether the directory had `Mark::Contested` at the start.
+    pub is_contested: bool,
+    /// When the leader of another cluster last called this member as one of its own.
+    pub last_foreign_leader: Mutex<Option<Instant>>,
     data_dir: Arc<DataDir>,
 }
 
 impl OwnLineage {
     pub(crate) fn new(lineage: Lineage, data_dir: Arc<DataDir>) -> OwnLineage {
-        OwnLineage { current: Mutex::new(lineage), data_dir }
+        OwnLineage {
+            current: Mutex::new(lineage),
+            ancestors: Mutex::new(data_dir.read_ancestors()),
+            is_contested: data_dir.has(Mark::Contested).unwrap_or(true),
+            last_foreign_leader: Mutex::default(),
+            data_dir,
+        }
+    }
+
+    pub(crate) fn ancestors(&self) -> Vec<Lineage> {
+        self.ancestors.lock().clone()
+    }
+
+    /// They take effect even if the file cannot be written.
+    pub(crate) fn set_ancestors(&self, ancestors: &[Lineage]) -> io::Result<()> {
+        let before = std::mem::replace(&mut *self.ancestors.lock(), ancestors.to_vec());
+        if before == ancestors { Ok(()) } else { self.data_dir.set_ancestors(ancestors) }
+    }
+
+    /// Whether a recovery or a restore has replaced the cluster of that lineage with this one.
+    pub(crate) fn supersedes(&self, other: Lineage) -> bool {
+        self.get().was_recovered_from(other) || self.ancestors.lock().contains(&other)
     }
 
     pub(crate) fn get(&self) -> Lineage {

@@ -48,6 +48,7 @@ pub(crate) use snapshot::SnapshotReceiver;
 /// A heartbeat is answered after this time even if openraft is busy.
 const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(5);
 const QUARANTINED_TEXT: &str = "the member is quarantined and gives no votes";
+const STOPPING_TEXT: &str = "the member is stopping";
 const VOTES_LOST_TEXT: &str = "the member may have forgotten a vote and follows no leader of an earlier term";
 
 type Frames = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
@@ -116,7 +117,7 @@ impl Service {
             // Members ask this periodically, so a removed member learns of its removal here at the latest. This also
             // works if it only has its flags, and these contain an outdated id of this member.
             if request.metadata().contains_key(FROM_KEY) {
-                self.check_not_removed(self.sender(request)?)?;
+                self.check_not_removed(self.sender(request, Role::Member)?)?;
                 self.check(request, Role::Member)?;
             }
             return Ok(self.describe());

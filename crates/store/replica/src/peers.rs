@@ -48,7 +48,7 @@ use self::reverse::ReverseRequests;
 use crate::codec::{self, Answer, Description, FRAME_SIZE_BYTES_MAX, Question, Ticket, VotingStatus};
 use crate::config::{Member, PeerTls};
 use crate::environment::Network;
-use crate::fatal::{Fatal, FatalReason};
+use crate::fatal::Fatal;
 use crate::follower_commit::AdvertisedDurableIndex;
 use crate::ids::Identity;
 use crate::own_lineage::OwnLineage;
@@ -195,7 +195,7 @@ impl Peers {
     fn record_failure(&self, id: u64, status: &tonic::Status) {
         self.meters.of(id).failed();
         if status.code() == tonic::Code::PermissionDenied && status.message() == REMOVED_TEXT {
-            self.fatal.set(FatalReason::Removed);
+            self.fatal.set_removed();
         }
     }
 

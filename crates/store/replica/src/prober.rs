@@ -14,7 +14,7 @@ use crate::config::{Config, Member};
 use crate::raft_types::Node;
 
 /// Time between two probes of each member. Source: etcd rafthttp `proberInterval`.
-const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// Rounds of probes between two log lines about the missing leader.
 const ROUNDS_PER_LINE: u64 = 8;
 

@@ -4,7 +4,6 @@
 //! Invariant: a member that differs from a majority stops, and does not start with this data again; the others go on.
 //! If no majority agrees, no member can be trusted, and the alarm CORRUPT stops all writes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mvcc::RangeError;
@@ -12,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CorruptionChecker, Verdict, ask_others, compare_hashes, count, names};
 use crate::cluster::Cluster;
-use crate::data_dir::{DataDir, Mark};
+use crate::data_dir::Mark;
 use crate::fatal::{Fatal, FatalReason};
 use crate::state::State;
 
@@ -62,21 +61,14 @@ async fn compare(cluster: &Cluster, state: &State) -> Result<(i64, Verdict), Ran
 }
 
 impl CorruptionChecker {
-    pub(crate) async fn check_own_data(
-        self,
-        data_dir: Arc<DataDir>,
-        fatal: Fatal,
-        shutdown: CancellationToken,
-    ) {
+    pub(crate) async fn check_own_data(self, fatal: Fatal, shutdown: CancellationToken) {
         let config = &self.cluster.config;
         if config.corrupt_check_interval.is_some() || config.compact_hash_check_interval.is_some() {
             return;
         }
         let Some(revision) = shutdown.run_until_cancelled(self.until_different()).await else { return };
 
-        if let Err(error) = data_dir.set(Mark::Diverged, true) {
-            tracing::error!(%error, "failed to record that this member's data differs");
-        }
+        fatal.record(Mark::Diverged);
         fatal.set_diverged(FatalReason::StateFile(format!(
             "at revision {revision}, this member's data differs from that of a majority. Start it with an empty \
              data directory, and it gets the data of the others"

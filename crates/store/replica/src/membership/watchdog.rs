@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::MembershipChanges;
-use crate::fatal::{Fatal, FatalReason};
+use crate::fatal::Fatal;
 use crate::leadership::leads_alone;
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -43,7 +43,7 @@ impl MembershipChanges {
             }
             let since = *removed_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= REMOVAL_GRACE_PERIOD {
-                fatal.set(FatalReason::Removed);
+                fatal.set_removed();
                 return;
             }
         }

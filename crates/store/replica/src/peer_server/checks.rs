@@ -2,16 +2,19 @@
 //!
 //! A leader has a majority of its cluster. So if one of another history counts this member as its own, this member
 //! stops, unless it works with other members itself. Otherwise clients of one cluster would get two sets of data.
+//! A member of a lineage that this one has superseded is told that it was removed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-use super::{QUARANTINED_TEXT, Service, VOTES_LOST_TEXT};
+use super::{QUARANTINED_TEXT, STOPPING_TEXT, Service, VOTES_LOST_TEXT};
 use crate::cluster::Cluster;
 use crate::codec::CodecError;
+use crate::data_dir::Mark;
 use crate::fatal::FatalReason;
 use crate::lineage::{Admission, Call, Lineage};
 use crate::peers::meter::Meter;
@@ -28,18 +31,45 @@ pub(super) enum Role {
 
 impl Service {
     /// Id of the member that sent the request.
-    pub(super) fn sender<T>(&self, request: &Request<T>) -> Result<u64, Status> {
+    pub(super) fn sender<T>(&self, request: &Request<T>, role: Role) -> Result<u64, Status> {
         if id(request, CLUSTER_KEY)? != self.cluster.config.identity.cluster_id {
-            return Err(Status::failed_precondition("cluster ID mismatch"));
+            return self.refuse_foreign_call(request, role, "cluster ID mismatch");
         }
         id(request, FROM_KEY)
     }
 
+    /// Refuses a call for a member that had this one's address, and decides which of the two clusters stops.
+    fn refuse_foreign_call<T>(&self, request: &Request<T>, role: Role, reason: &str) -> Result<u64, Status> {
+        let own = &self.cluster.peers.lineage;
+        // Without TLS, the caller may be a stranger at a reused port. A member of this cluster that runs a release
+        // without lineages may call a replaced member.
+        let theirs = lineage(request)?.unwrap_or(Lineage::UNRECORDED);
+        let is_member = id(request, CLUSTER_KEY)? == self.cluster.config.identity.cluster_id
+            && (theirs == own.get() || theirs == Lineage::UNRECORDED);
+        if is_member || self.cluster.peers.tls.lock().is_none() {
+            return Err(Status::failed_precondition(reason));
+        }
+
+        if yields_to_former_cluster(&self.cluster, &self.storage) {
+            if role == Role::Leader || own.is_contested {
+                self.stop_for_other_history(id(request, FROM_KEY)?);
+            }
+        } else if own.supersedes(theirs) {
+            return Err(Status::permission_denied(REMOVED_TEXT));
+        } else if role == Role::Leader && !own.get().is_blank() {
+            *own.last_foreign_leader.lock() = Some(Instant::now());
+        }
+        Err(Status::failed_precondition(reason))
+    }
+
     /// Checks that the request comes from a member and is meant for this one. Returns the sender's id.
     pub(super) fn check<T>(&self, request: &Request<T>, role: Role) -> Result<u64, Status> {
-        let from = self.sender(request)?;
+        if self.fatal.is_stale() {
+            return Err(Status::unavailable(STOPPING_TEXT));
+        }
+        let from = self.sender(request, role)?;
         if id(request, TO_KEY)? != self.cluster.me() {
-            return Err(Status::failed_precondition("this is another member"));
+            return self.refuse_foreign_call(request, role, "this is another member");
         }
         self.check_lineage(request, from, role)?;
         if let Some(meter) = request.extensions().get::<Arc<Meter>>()
@@ -70,15 +100,19 @@ impl Service {
             Admission::Accept => Ok(()),
             Admission::Adopt(lineage) => self.cluster.peers.lineage.set(lineage).map_err(|error| {
                 self.fatal.set(FatalReason::StateFile(format!("cannot record the lineage: {error}")));
-                Status::unavailable("the member is stopping")
+                Status::unavailable(STOPPING_TEXT)
             }),
-            Admission::Refuse if own.was_recovered_from(theirs) => {
+            Admission::Refuse if self.cluster.peers.lineage.supersedes(theirs) => {
                 Err(Status::permission_denied(REMOVED_TEXT))
             }
             Admission::Refuse => {
                 let works_with_others = !call.receiver_is_alone && self.cluster.leader().is_some();
-                if call.is_from_leader && !works_with_others && !self.is_removed(from) {
+                let is_contested = self.cluster.peers.lineage.is_contested
+                    && yields_to_former_cluster(&self.cluster, &self.storage);
+                if (call.is_from_leader || is_contested) && !works_with_others && !self.is_removed(from) {
                     self.stop_for_other_history(from);
+                } else if call.is_from_leader {
+                    *self.cluster.peers.lineage.last_foreign_leader.lock() = Some(Instant::now());
                 }
                 Err(Status::failed_precondition(format!(
                     "lineage mismatch: the member has the history {own}, the caller has {theirs}"
@@ -92,9 +126,12 @@ impl Service {
         node_of(&self.cluster.raft, id).is_some_and(|node| node.name.is_empty())
     }
 
-    fn stop_for_other_history(&self, leader: u64) {
+    fn stop_for_other_history(&self, caller: u64) {
+        if yields_to_former_cluster(&self.cluster, &self.storage) {
+            self.fatal.record(Mark::Contested);
+        }
         self.fatal.set_diverged(FatalReason::Raft(format!(
-            "the running cluster of the leader {leader:x} counts this member as its own, but has another history \
+            "the running cluster of the member {caller:x} counts this member as its own, but has another history \
              than this member's data (lineage {}). To follow that cluster, start this member with an empty data \
              directory. To go on with this data, stop the members of that cluster first",
             self.cluster.peers.lineage.get()
@@ -123,11 +160,6 @@ impl Service {
     /// Like `check`, for calls of leaders. A removed leader keeps followers that do not know of its removal yet; all
     /// other members refuse it, because members that `--force-new-cluster` left behind may elect one of themselves.
     pub(super) fn check_leader<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        if id(request, CLUSTER_KEY)? != self.cluster.config.identity.cluster_id
-            && yields_to_former_cluster(&self.cluster, &self.storage)
-        {
-            self.stop_for_other_history(id(request, FROM_KEY)?);
-        }
         let from = self.check(request, Role::Leader)?;
         self.check_not_removed(from)?;
         Ok(from)
@@ -165,6 +197,9 @@ impl Service {
 /// Whether the call of another cluster's leader stops this member. Restored data has another cluster id, and a
 /// certificate shows that the caller is no stranger at a reused port. Once the member has acknowledged a write, it
 /// goes on: then the former members are the ones that came back by mistake.
+///
+/// After such a stop, any call of that cluster stops it again. Otherwise a supervisor would restart it until it came
+/// up during an election, and it would supersede a healthy cluster.
 pub(crate) fn yields_to_former_cluster(cluster: &Cluster, storage: &Storage) -> bool {
     cluster.peers.lineage.get().is_just_restored()
         && cluster.peers.tls.lock().is_some()

@@ -25,6 +25,8 @@ pub struct Recovery {
     pub has_lost_entries: bool,
     /// A comparison has shown that its data differs from that of a majority.
     pub has_diverged: bool,
+    /// The cluster has gone on without this member.
+    pub was_removed: bool,
 }
 
 /// Returns `false`, and leaves the member as it was, if `confirm` does.
@@ -48,6 +50,7 @@ pub fn recover_alone(
             removed: former_members(&config, &opened).await?,
             has_lost_entries: opened.healed || data_dir.quarantined(),
             has_diverged: data_dir.has(Mark::Diverged)?,
+            was_removed: data_dir.has(Mark::Removed)?,
         };
         if !confirm(&recovery) {
             opened.log.wal.close();

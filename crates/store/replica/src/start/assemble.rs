@@ -14,7 +14,7 @@ use super::recover::RecoveredMember;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::corruption::{self, CorruptionChecker};
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, Mark};
 use crate::environment::Listener;
 use crate::fatal::FatalReason;
 use crate::forward::{ForwardTask, Forwarder};
@@ -66,6 +66,7 @@ pub(super) async fn assemble(
     shutdown: CancellationToken,
 ) -> Result<Handle, StartError> {
     let RecoveredMember { machine, flusher, log_owner, removed_by_force } = recovered;
+    let was_removed = data_dir.has(Mark::Removed)?;
     let environment = config.surroundings.clone();
     let identity = config.identity;
     let election_timeout = Duration::from_millis(config.election_timeout_ms);
@@ -92,7 +93,7 @@ pub(super) async fn assemble(
         config.answer_timeout(),
         fatal.clone(),
     );
-    if config.initial_corrupt_check {
+    if config.initial_corrupt_check && !was_removed {
         let checked = corruption::initial(identity.member_id, &state, &peers, &counters).await;
         if let Err(inconsistent) = checked {
             flusher.stop(false).await;
@@ -190,10 +191,18 @@ pub(super) async fn assemble(
         fatal,
         lifetime,
     };
+    if was_removed {
+        // Without peer ports and timers, it neither votes nor campaigns.
+        parts.fatal.set(FatalReason::Removed);
+        return Ok(Handle::new(parts));
+    }
+
     serve_peers(&parts, listeners, Arc::new(removed_by_force));
     if peer_server::yields_to_former_cluster(&parts.cluster, &parts.storage) {
-        // If that cluster still runs, its leader calls within this time.
-        tokio::time::sleep(2 * election_timeout).await;
+        // If that cluster still runs, its leader calls within this time. Members without a leader only probe.
+        let is_contested = parts.cluster.peers.lineage.is_contested;
+        let probe_time = if is_contested { prober::PROBE_INTERVAL } else { Duration::ZERO };
+        let _stopped = tokio::time::timeout(2 * election_timeout + probe_time, parts.fatal.wait()).await;
         if parts.fatal.is_set() {
             // It writes nothing, so the next start listens again.
             return Ok(Handle::new(parts));
@@ -268,7 +277,7 @@ fn start_tasks(parts: &Parts) {
     tasks.spawn("log purge", purge::run(cluster(), storage(), counters(), shutdown()));
     tasks.spawn("peer probes", prober::run(cluster(), shutdown()));
     tasks.spawn("damage report", checker.clone().report_damage(shutdown()));
-    let self_check = checker.clone().check_own_data(data_dir.clone(), parts.fatal.clone(), shutdown());
+    let self_check = checker.clone().check_own_data(parts.fatal.clone(), shutdown());
     tasks.spawn("corruption check", checker.run(shutdown()));
     tasks.spawn("first election", first_election::run(cluster(), voting(), shutdown()));
     tasks.spawn("member watchdog", parts.membership.clone().watchdog(parts.fatal.clone(), shutdown()));

@@ -7,7 +7,7 @@ use openraft::RaftLogReader;
 
 use super::open::{Opened, Purpose, check_identity, lineage_not_written, lock, open};
 use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, Mark};
 use crate::fatal::Fatal;
 use crate::flusher::{self, Checkpointer, Defragmenter, Flusher, Pace};
 use crate::force_new_cluster::{self, Forced};
@@ -47,7 +47,7 @@ pub(super) async fn recover_opened(
     let lineage = Arc::new(OwnLineage::new(lineage, data_dir.clone()));
     let environment = config.surroundings.clone();
     let (wal, log_owner) = log.start(&environment);
-    let fatal = Fatal::new();
+    let fatal = Fatal::new(&data_dir);
     let state = Arc::new(state);
     // If a member is the only one of its cluster, everything on its disk is committed and may have been acknowledged.
     // With `--force-new-cluster` this holds only after its election.
@@ -83,6 +83,7 @@ pub(super) async fn recover_opened(
     }
     if is_forced {
         force_new_cluster::end_quarantine(&data_dir)?;
+        data_dir.set(Mark::Removed, false)?;
     }
     let (flusher_handle, inbox) = flusher::channel();
     let mut machine = StateMachine {

@@ -66,8 +66,23 @@ async fn a_survivor_goes_on_alone_with_all_it_has_and_grows_again() {
     assert_eq!(handle.status().term, term, "the former members were not listened to");
     put(&handle, "c", "3").await;
 
-    // Without the flag it starts as a cluster of one; then it accepts new members.
+    // They remember that while no member is there to tell them again.
     cluster.kill(0).await;
+    for index in [1, 2] {
+        cluster.launch(index).await;
+    }
+    for index in [1, 2] {
+        assert!(cluster.handle(index).read_barrier().await.is_err());
+        let reason = tokio::time::timeout(PATIENCE, cluster.handle(index).fatal()).await.expect("it ends");
+        assert_eq!(reason, FatalReason::Removed);
+        cluster.kill(index).await;
+    }
+
+    // A recovery makes their data usable again.
+    assert_eq!(get(&force(&mut cluster, 1).await, "a").await.as_deref(), Some("1"));
+    cluster.kill(1).await;
+
+    // Without the flag it starts as a cluster of one; then it accepts new members.
     let handle = cluster.launch(0).await;
     assert_eq!(get(&handle, "c").await.as_deref(), Some("3"));
     let port = free_port();
