@@ -25,6 +25,7 @@ use crate::corruption::{self, Comparison};
 use crate::data_dir::QuarantineReason;
 use crate::fatal::{Fatal, FatalReason};
 use crate::flusher::FlushError;
+use crate::fork_check::ForkCheck;
 use crate::ids::{self, Identity};
 use crate::leader_transfer;
 use crate::leadership::{LeaderContact, Leadership, leads_alone};
@@ -54,6 +55,7 @@ pub(crate) struct Parts {
     pub cluster: Arc<Cluster>,
     pub storage: Arc<Storage>,
     pub voting: Arc<Voting>,
+    pub fork_check: Arc<ForkCheck>,
     pub contact: Arc<LeaderContact>,
     pub proposer: Arc<Proposer>,
     pub read_index: ReadIndex,

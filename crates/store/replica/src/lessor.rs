@@ -121,7 +121,10 @@ impl Lessor {
                 self.confirm_leadership().await?;
                 self.leases.remaining(*id).map_err(|_| LeaseError::NoLeader)
             }
-            Question::WhoAreYou | Question::Membership(_) | Question::HashKv { .. } => Ok(None),
+            Question::WhoAreYou
+            | Question::Membership(_)
+            | Question::HashKv { .. }
+            | Question::LogSample { .. } => Ok(None),
         }
     }
 

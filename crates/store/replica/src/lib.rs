@@ -27,6 +27,7 @@ mod first_election;
 mod flusher;
 mod follower_commit;
 mod force_new_cluster;
+mod fork_check;
 mod forward;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -145,6 +145,10 @@ impl LogStore {
         self.shared.last_vote_sync.lock().clone().filter(|_| !planted::is(Bug::VoteSyncIgnored))
     }
 
+    pub(crate) fn term_of(&self, index: u64) -> Option<u64> {
+        self.shared.memory.lock().terms.term_of(index)
+    }
+
     pub(crate) fn committed(&self) -> Option<LogId> {
         self.shared.memory.lock().committed
     }

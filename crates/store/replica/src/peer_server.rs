@@ -31,6 +31,7 @@ use crate::codec::{self, Answer, Description, FRAME_SIZE_BYTES_MAX, LogEnd, Ques
 use crate::data_dir::QuarantineReason;
 use crate::environment::Listener;
 use crate::fatal::Fatal;
+use crate::fork_check::ForkCheck;
 use crate::leadership::LeaderContact;
 use crate::lessor::{LeaseError, Lessor};
 use crate::membership::{MembershipChanges, members};
@@ -91,6 +92,7 @@ pub(crate) struct Service {
     pub cluster: Arc<Cluster>,
     pub storage: Arc<Storage>,
     pub voting: Arc<Voting>,
+    pub fork_check: Arc<ForkCheck>,
     pub contact: Arc<LeaderContact>,
     pub read_index: ReadIndex,
     pub lessor: Arc<Lessor>,
@@ -142,6 +144,9 @@ impl Service {
                 },
                 Err(error) => Answer::NoHash { reason: error.to_string() },
             },
+            Question::LogSample { applied_index, last_index } => {
+                self.fork_check.answer(applied_index, last_index).await
+            }
             Question::Membership(change) => match self.membership.change_as_leader(&change).await {
                 Ok(index) => Answer::Changed { index },
                 Err(error) => Answer::Refused(error),
@@ -156,6 +161,10 @@ impl Service {
         self.storage.log.last_vote_sync().is_some_and(|sync| {
             self.cluster.leads() || sync.end.elapsed() < (sync.end - sync.start).min(round_trip_max)
         })
+    }
+
+    async fn check_for_fork(&self, leader: u64) -> Result<(), Status> {
+        if self.fork_check.admits_leader(leader).await { Ok(()) } else { Err(stopped(STOPPING_TEXT)) }
     }
 
     fn describe(&self) -> Answer {
@@ -194,6 +203,7 @@ impl Peer for Service {
     async fn append(&self, request: Request<Streaming<Frame>>) -> Answered<Frames> {
         let from = self.check_append(&request)?;
         let payloads = payloads(request.into_inner());
+        self.check_for_fork(from).await?;
         let answers = self.append_all(from, payloads).map(|answer| answer.map(frame));
         Ok(Response::new(self.bounded(answers)))
     }
@@ -204,6 +214,10 @@ impl Peer for Service {
             .map_err(|error| self.malformed(from, &error))?;
         if !self.voting.min_term.admits(rpc.vote.leader_id.term) {
             return Err(Status::unavailable(VOTES_LOST_TEXT));
+        }
+        self.check_for_fork(from).await?;
+        if !self.fork_check.admits_request(&rpc) {
+            return Err(stopped(STOPPING_TEXT));
         }
         self.contact.touch();
         let last = rpc.last_log_id();
@@ -293,8 +307,10 @@ impl Peer for Service {
             Content::Entries | Content::Snapshot => self.check_append(&request)?,
             Content::Proposals | Content::Reverse => self.check_member(&request)?,
         };
-        if content == Content::Reverse {
-            self.needs_reverse_connection(from).await?;
+        match content {
+            Content::Entries => self.check_for_fork(from).await?,
+            Content::Reverse => self.needs_reverse_connection(from).await?,
+            Content::Snapshot | Content::Proposals => {}
         }
 
         let number = self.cluster.peers.tickets.issue(from, content);

@@ -216,7 +216,10 @@ impl Peers {
         })?;
         let response = answered.map_err(|status| {
             self.record_failure(id, &status);
-            AskError::Refused(status.message().to_owned())
+            match status.code() {
+                tonic::Code::InvalidArgument => AskError::NotUnderstood(status.message().to_owned()),
+                _ => AskError::Refused(status.message().to_owned()),
+            }
         })?;
         Ok(codec::from_bytes(&response.into_inner().payload, "answer")?)
     }
@@ -293,6 +296,8 @@ pub(crate) enum AskError {
     TimedOut,
     #[error("peer refused: {0}")]
     Refused(String),
+    #[error("peer does not know the question: {0}")]
+    NotUnderstood(String),
     #[error(transparent)]
     Codec(#[from] codec::CodecError),
 }

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 use crate::follower_commit::is_majority;
+use crate::fork_check::ForkCheck;
 use crate::leadership::Leadership;
 use crate::metrics::Counters;
 use crate::peers::Peers;
@@ -68,6 +69,7 @@ pub(crate) struct Rounds {
     pub cluster: Arc<Cluster>,
     pub storage: Arc<Storage>,
     pub voting: Arc<Voting>,
+    pub fork_check: Arc<ForkCheck>,
     pub counters: Arc<Counters>,
     /// A receiver of its own, which remembers the last change that it has seen.
     pub leadership: watch::Receiver<Leadership>,
@@ -183,7 +185,7 @@ impl Rounds {
             2 * self.cluster.peers.answer_timeout
         };
         tokio::select! {
-            index = self.ask(leader, timeout) => index,
+            index = self.ask(leader, leadership.term, timeout) => index,
             _ = changes.wait_for(|now| now.leader != Some(leader)) => None,
         }
     }
@@ -214,14 +216,28 @@ impl Rounds {
         including_advertised(&self.cluster.peers, &self.storage.state, &committed).await
     }
 
-    async fn ask(&self, leader: u64, timeout: Duration) -> Option<u64> {
+    async fn ask(&self, leader: u64, term: u64, timeout: Duration) -> Option<u64> {
         if leader == self.cluster.me() {
             return tokio::time::timeout(timeout, self.confirm(timeout)).await.ok()?;
+        }
+        if !self.fork_check.verify(leader).await {
+            return None;
         }
         let node = node_of(&self.cluster.raft, leader)?;
         // A vote is in the log before other members learn of it. A quarantined member may have forgotten one.
         let vote = self.storage.log.vote().filter(|_| !self.voting.quarantined.load(Ordering::Relaxed));
-        self.cluster.peers.read_index(leader, &node, vote.as_ref(), timeout).await.ok()
+        let applied_index = self.storage.state.applied_next().saturating_sub(1);
+        let index = self.cluster.peers.read_index(leader, &node, vote.as_ref(), timeout).await.ok()?;
+
+        // The index covers all that was committed before the question, and its entry is of the leader's term.
+        let is_applied = index < self.storage.state.applied_next();
+        if index < applied_index
+            || is_applied && self.storage.state.applied_term.load(Ordering::Acquire) < term
+        {
+            self.fork_check.compare_again(leader).await;
+            return None;
+        }
+        Some(index)
     }
 }
 

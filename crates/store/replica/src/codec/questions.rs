@@ -31,6 +31,11 @@ pub(crate) enum Question {
     HashKv {
         revision: i64,
     },
+    /// The leader's entries at the end of the caller's log (fork_check.rs).
+    LogSample {
+        applied_index: u64,
+        last_index: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, bincode::Encode, bincode::Decode)]
@@ -111,6 +116,23 @@ pub(crate) enum Answer {
     NoHash {
         reason: String,
     },
+    LogSample(LogSample),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+pub(crate) struct LogSample {
+    /// The term in which the sender leads.
+    pub(crate) term: u64,
+    pub(crate) applied_index: u64,
+    pub(crate) last_index: u64,
+    pub(crate) entries: Vec<EntryDigest>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+pub(crate) struct EntryDigest {
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) checksum: u32,
 }
 
 /// A member's description of itself and its cluster. Every build sends the first four fields.

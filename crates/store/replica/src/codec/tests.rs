@@ -251,6 +251,16 @@ fn the_bytes_of_peer_messages_do_not_change() {
         ("timed out", answer(Answer::TimedOut)),
         ("hash answer", answer(Answer::HashKv { hash: 1, compact_revision: 2, revision: 3 })),
         ("no hash", answer(Answer::NoHash { reason: "x".to_owned() })),
+        ("log sample", question(Question::LogSample { applied_index: 7, last_index: 8 })),
+        (
+            "log sample answer",
+            answer(Answer::LogSample(LogSample {
+                term: 2,
+                applied_index: 7,
+                last_index: 9,
+                entries: vec![EntryDigest { index: 7, term: 1, checksum: 3 }],
+            })),
+        ),
     ];
     let found: Vec<String> =
         messages.iter().map(|(name, bytes)| format!("{name}: {}", text(bytes))).collect();

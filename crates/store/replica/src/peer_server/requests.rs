@@ -14,6 +14,7 @@ use super::Service;
 use crate::cluster::Cluster;
 use crate::codec;
 use crate::follower_commit::is_majority;
+use crate::fork_check::ForkCheck;
 use crate::leadership::LeaderContact;
 use crate::planted::{self, Bug};
 use crate::raft_types::*;
@@ -22,6 +23,7 @@ use crate::voting::Voting;
 struct Requests<S> {
     cluster: Arc<Cluster>,
     voting: Arc<Voting>,
+    fork_check: Arc<ForkCheck>,
     contact: Arc<LeaderContact>,
     from: u64,
     payloads: S,
@@ -47,6 +49,7 @@ where
     let requests = Requests {
         cluster: service.cluster.clone(),
         voting: service.voting.clone(),
+        fork_check: service.fork_check.clone(),
         contact: service.contact.clone(),
         from,
         payloads,
@@ -93,7 +96,10 @@ impl<S: Stream<Item = Bytes> + Unpin> Requests<S> {
         };
         // Each term of a leader has its own stream.
         let is_same = self.place.is_none_or(|(vote, _)| vote == request.vote);
-        if !is_same || !self.voting.min_term.admits(request.vote.leader_id.term) {
+        if !is_same
+            || !self.voting.min_term.admits(request.vote.leader_id.term)
+            || !self.fork_check.admits_request(&request)
+        {
             return None;
         }
         self.contact.touch();

@@ -17,6 +17,7 @@ use crate::corruption::{self, CorruptionChecker};
 use crate::data_dir::{DataDir, Mark};
 use crate::environment::Listener;
 use crate::fatal::FatalReason;
+use crate::fork_check::ForkCheck;
 use crate::forward::{ForwardTask, Forwarder};
 use crate::handle::{Handle, Lifetime, Parts};
 use crate::leadership::{LeaderContact, LeaderTracker, Leadership};
@@ -137,7 +138,9 @@ pub(super) async fn assemble(
     tasks.spawn("leadership", tracker.run(shutdown.clone()));
     let storage = Arc::new(Storage::new(&config, log.clone(), state.clone(), flusher_handle));
     let cluster = Arc::new(Cluster { config, raft, peers, leadership });
+    let fork_check = Arc::new(ForkCheck::new(cluster.clone(), storage.clone(), fatal.clone()));
     let rounds = Rounds {
+        fork_check: fork_check.clone(),
         cluster: cluster.clone(),
         storage: storage.clone(),
         voting: voting.clone(),
@@ -182,6 +185,7 @@ pub(super) async fn assemble(
         cluster,
         storage,
         voting,
+        fork_check,
         contact,
         proposer,
         read_index,
@@ -232,6 +236,7 @@ pub(super) fn serve_peers(
             cluster: parts.cluster.clone(),
             storage: parts.storage.clone(),
             voting: parts.voting.clone(),
+            fork_check: parts.fork_check.clone(),
             contact: parts.contact.clone(),
             read_index: parts.read_index.clone(),
             lessor: parts.lessor.clone(),

@@ -21,3 +21,4 @@ mod writes;
 
 mod gate;
 mod rig;
+mod rollback;
