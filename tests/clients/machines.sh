@@ -159,12 +159,17 @@ metadata: {name: guard}
 webhooks:
 - {name: url.example.com, clientConfig: {url: "https://192.168.7.4:1"}, sideEffects: None, admissionReviewVersions: [v1]}
 - name: service.example.com
-  clientConfig: {service: {namespace: default, name: kubernetes}}
+  clientConfig: {service: {namespace: default, name: kubernetes}, caBundle: $(base64 -w0 m1/binnacle-data/pki/ca.crt)}
+  sideEffects: None
+  admissionReviewVersions: [v1]
+- name: untrusted.example.com
+  clientConfig: {url: "https://192.168.7.1:6443"}
   sideEffects: None
   admissionReviewVersions: [v1]
 END
 eventually 'created|unchanged|configured' k 1 apply -f webhook.yaml
 eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' on 1 binnacle doctor
+grep -q 'untrusted.example.com: .*certificate' last || fail "a webhook with a wrong certificate counts as reachable"
 ! grep service.example.com last || fail "a Service with a ready endpoint counts as unreachable"
 eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
 

@@ -49,6 +49,19 @@ pub(crate) struct Call {
     pub(crate) brief: bool,
 }
 
+impl Call {
+    fn get(path: &str) -> Call {
+        Call {
+            method: Method::GET,
+            path: path.to_owned(),
+            body: None,
+            accept: JSON,
+            minimal: false,
+            brief: false,
+        }
+    }
+}
+
 impl Client {
     /// The server records the part of `user_agent` before the first `/` as field manager.
     pub fn new(transport: Transport, user_agent: &str) -> Client {
@@ -77,15 +90,19 @@ impl Client {
 
     /// Gets any path, for example `/version` or `/healthz`, and returns the raw body.
     pub async fn get_raw(&self, path: &str) -> Result<Bytes, Error> {
-        let call = Call {
-            method: Method::GET,
-            path: path.to_owned(),
-            body: None,
-            accept: JSON,
-            minimal: false,
-            brief: false,
+        self.within_deadline(Call::get(path)).await.map(|(_, body)| body)
+    }
+
+    /// Sends one GET, and returns the status and the headers of any response.
+    #[doc(hidden)]
+    pub async fn probe(&self, path: &str) -> Result<(StatusCode, HeaderMap), Error> {
+        let call = Call::get(path);
+        let answered = async {
+            let (parts, body) = self.send(&call, None).await?.into_parts();
+            read(body, &call.method, path).await?;
+            Ok((parts.status, parts.headers))
         };
-        self.within_deadline(call).await.map(|(_, body)| body)
+        tokio::time::timeout(self.timeout, answered).await.map_err(|_| self.too_slow(&call))?
     }
 
     /// Sends JSON to any path and parses the JSON response.

@@ -15,6 +15,7 @@ mod start_error;
 // The state of a running server.
 mod documents;
 mod lifecycle;
+mod own_member;
 mod past;
 mod state;
 
@@ -34,6 +35,7 @@ pub use apiconfig::config::{
 pub use apiconfig::{ConfigError, Egress, FeatureGates, RuntimeConfig, TlsError};
 pub use apirequest::{Body, BoxError, User};
 pub use flags::Flags;
+pub use own_member::OwnMember;
 pub use past::{ChangedKey, KeyChange, KeyChanges, KeyHistory, KeyWindow, Keys, WindowChanges};
 pub use self_signed::SelfSignedError;
 pub use server::ServeError;

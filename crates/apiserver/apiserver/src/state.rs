@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cors::Cors;
 use crate::documents::Documents;
 use crate::lifecycle::Health;
+use crate::own_member::OwnMember;
 use crate::past::KeyHistory;
 
 /// A running API server; clones share everything.
@@ -49,6 +50,7 @@ pub(crate) struct Layers {
     pub(crate) system_objects_created: CancellationToken,
     pub(crate) mounted: OnceLock<(&'static str, Handler)>,
     pub(crate) history: OnceLock<Box<dyn KeyHistory>>,
+    pub(crate) own_member: OnceLock<Box<dyn OwnMember>>,
     /// `Config::advertise_address`, unless `advertise` has replaced it.
     pub(crate) advertised: watch::Sender<Option<IpAddr>>,
     /// Those of closed connections are removed when the list is full.
@@ -124,6 +126,17 @@ impl ApiServer {
         let route =
             outbound::Service::of_client_config(client_config).and_then(|service| webhooks.route(&service));
         webhooks.is_copy() || route.is_some() || webhooks.skips(client_config).is_some()
+    }
+
+    /// Connects to a webhook as admission does, which verifies its certificate. There is no deadline.
+    #[doc(hidden)]
+    pub async fn probe_webhook(&self, client_config: &Value) -> Result<(), String> {
+        let endpoint = self.cacher().webhooks().endpoint(client_config).map_err(|error| error.to_string())?;
+        match endpoint.send(http::Request::new(outbound::full_body(""))).await {
+            // A webhook need not answer a GET.
+            Ok(_) | Err(outbound::Error::Broken { .. }) => Ok(()),
+            Err(error) => Err(error.reason()),
+        }
     }
 
     /// Cancelled when the server stops; then long-running responses end.

@@ -1,12 +1,14 @@
 //! `binnacle doctor`: what is wrong with a control plane, and what to type.
 //!
-//! A *problem* endangers data, or makes it unsafe to stop another member; then the status is 1. A *warning* can wait.
+//! A *problem* endangers data, blocks requests, or makes it unsafe to stop another member; then the status is 1.
+//! A *warning* can wait.
 //! Invariant: "ok" is said only of what a member has read or tried. Not here: the measurements (health.rs).
 
 mod agreement;
 mod machine;
 mod nodes;
 mod quorum;
+mod split_brain;
 
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::join_all;
@@ -90,6 +92,7 @@ async fn examine(cluster: &Cluster, Members { own, members, .. }: &Members) -> V
         findings.extend(agreement::of_data(members, compare_data(cluster).await));
     }
     findings.extend(agreement::check(members, &answered));
+    findings.extend(split_brain::check(cluster, members, &answered).await);
     findings.extend(machine::check(&answered));
     if members.iter().any(|member| member.leader) {
         findings.extend(nodes::check(&cluster.client).await);

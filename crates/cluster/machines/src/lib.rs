@@ -21,6 +21,7 @@ pub mod join;
 pub mod token;
 
 // In members and nodes.
+pub mod ancestry;
 pub mod nodes;
 
 const API_PORT: u16 = 6443;

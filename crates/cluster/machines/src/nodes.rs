@@ -31,6 +31,8 @@ pub struct Description {
     pub id: String,
     /// The URLs of their API servers.
     pub members: Vec<String>,
+    /// The lineages that this cluster has superseded.
+    pub ancestors: Vec<String>,
     pub trusted_pem: String,
     /// The CA that signs new certificates.
     pub signing_pem: String,

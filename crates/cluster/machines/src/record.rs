@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::agreed::Agreed;
@@ -113,10 +113,6 @@ impl Record {
 impl Shared {
     /// Also returns the revision of the key.
     pub(super) async fn read(roster: &Roster, freshness: Freshness) -> Result<(Shared, i64)> {
-        let rows = roster.rows(KEY, freshness).await?;
-        let Some(row) = rows.iter().find(|row| row.key == KEY) else { return Ok((Shared::default(), 0)) };
-        let shared =
-            serde_json::from_slice(&row.value).with_context(|| format!("the key {KEY} is damaged"))?;
-        Ok((shared, row.mod_revision))
+        roster.read_json(KEY, freshness).await
     }
 }

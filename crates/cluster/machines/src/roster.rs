@@ -5,6 +5,7 @@
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use replica::{Handle, Member};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wire::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use wire::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
@@ -17,6 +18,7 @@ pub struct Roster {
     client: wire::Client,
     pub past: store::past::Past,
     ports: store::Ports,
+    pub(super) serving: store::Serving,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -36,7 +38,13 @@ pub(super) struct Entry {
 
 impl Roster {
     pub fn of(store: &store::Store) -> Roster {
-        Roster { handle: store.handle(), client: store.client(), past: store.past(), ports: store.ports() }
+        Roster {
+            handle: store.handle(),
+            client: store.client(),
+            past: store.past(),
+            ports: store.ports(),
+            serving: store.serving(),
+        }
     }
 
     pub fn client(&self) -> wire::Client {
@@ -58,6 +66,12 @@ impl Roster {
 
     /// Says where the API server of this member is.
     pub async fn register(&self, name: &str, api_url: &str) -> Result<()> {
+        // This comes first, because the entry below may replace the address of a former member. A cluster with an alarm
+        // takes no write, and its members must start all the same.
+        if let Err(error) = self.record_lineage().await {
+            tracing::warn!(error = format!("{error:#}"), "failed to record the cluster's lineage, retrying");
+        }
+
         let known = self.entries(Freshness::Latest).await?.into_iter().find(|entry| entry.name == name);
         let (id, api) = (self.handle.identity().member_id, api_url.to_owned());
         let own = Entry { name: name.to_owned(), id, api, ..known.clone().unwrap_or_default() };
@@ -96,11 +110,20 @@ impl Roster {
         Ok(current)
     }
 
-    pub(super) async fn rows(
+    /// Returns the value and the revision of a key, or the default and 0.
+    pub(super) async fn read_json<T: DeserializeOwned + Default>(
         &self,
-        prefix: &'static str,
+        key: &'static str,
         freshness: Freshness,
-    ) -> Result<Vec<wire::mvccpb::KeyValue>> {
+    ) -> Result<(T, i64)> {
+        let rows = self.rows(key, freshness).await?;
+        let Some(row) = rows.iter().find(|row| row.key == key) else { return Ok((T::default(), 0)) };
+        let value =
+            serde_json::from_slice(&row.value).with_context(|| format!("the key {key} is damaged"))?;
+        Ok((value, row.mod_revision))
+    }
+
+    async fn rows(&self, prefix: &'static str, freshness: Freshness) -> Result<Vec<wire::mvccpb::KeyValue>> {
         let request = RangeRequest {
             key: prefix.into(),
             range_end: wire::prefix_end(prefix.as_bytes()),

@@ -84,6 +84,7 @@ pub struct OwnStore {
 
 impl Service {
     pub fn mount(self, server: &ApiServer) -> Arc<Service> {
+        server.set_own_member(Box::new(self.roster.clone()));
         let service = Arc::new(self);
         let mounted = service.clone();
         server.mount(PREFIX, Box::new(move |request| mounted.clone().answer(request)));
@@ -165,6 +166,7 @@ impl Service {
         let description = Description {
             id: id.await?.clone(),
             members: self.roster.api_servers().await?.into_iter().map(|(_, url)| url).collect(),
+            ancestors: self.roster.ancestors(),
             trusted_pem: std::fs::read_to_string(self.pki.trusted()?)?,
             signing_pem: self.pki.authority()?.certificate,
             release: self.setup.release.0,

@@ -61,6 +61,7 @@ impl Agent {
         let cluster = folder::read_cluster()?;
         let members = Identity::read()?.endpoint(&cluster, cluster.members.clone());
         let proxy = Proxy::bind(proxy::ADDRESS, members).await?;
+        proxy.set_superseded(&cluster.ancestors);
         Ok(Agent { node, sponsor, drop_ins, proxy, problems: Problems::new(), _lock: lock })
     }
 
@@ -188,6 +189,7 @@ impl Agent {
             return Ok(());
         }
 
+        self.proxy.set_superseded(&cluster.ancestors);
         self.proxy.set_members(identity.endpoint(&cluster, cluster.members.clone()));
         let runtime = Runtime::of(&self.node.containerd, cluster.features.network).await?;
         if self.node.containerd == Containerd::Own {

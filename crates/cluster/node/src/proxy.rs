@@ -2,6 +2,7 @@
 //!
 //! It uses one member at a time, and asks only that one for `/readyz`, so the load grows with the nodes and not with
 //! the members too. Invariant: it leaves a member only for a healthier one, and then closes all its connections.
+//! It never returns to a cluster that a restore or a recovery has superseded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use anyhow::{Context as _, Result};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kubeclient::{Client, Endpoint, Transport};
+use machines::ancestry::Ancestry;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
@@ -32,6 +34,8 @@ pub struct Proxy {
     listener: TcpListener,
     /// The members, and the credentials for probes.
     members: watch::Sender<Endpoint>,
+    /// The lineages that the cluster in use has superseded.
+    superseded: watch::Sender<Vec<String>>,
     shared: Arc<Shared>,
 }
 
@@ -51,6 +55,8 @@ struct Chosen {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
+    /// It belongs to a superseded cluster, or may do so, and gets no connection.
+    Superseded,
     Silent,
     NotReady,
     /// It has refused the credentials of the probe.
@@ -62,6 +68,8 @@ enum Health {
 struct Probe {
     url: String,
     client: Option<Client>,
+    /// From its last response.
+    ancestry: Option<Ancestry>,
 }
 
 impl Proxy {
@@ -69,7 +77,12 @@ impl Proxy {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let shared = Shared { chosen: watch::Sender::new(None), refused: Notify::new() };
-        Ok(Proxy { listener, members: watch::Sender::new(members), shared: Arc::new(shared) })
+        Ok(Proxy {
+            listener,
+            members: watch::Sender::new(members),
+            superseded: watch::Sender::default(),
+            shared: Arc::new(shared),
+        })
     }
 
     /// Never ends.
@@ -79,6 +92,10 @@ impl Proxy {
 
     pub(crate) fn set_members(&self, members: Endpoint) {
         self.members.send_replace(members);
+    }
+
+    pub(crate) fn set_superseded(&self, lineages: &[String]) {
+        self.superseded.send_replace(lineages.to_vec());
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -113,10 +130,14 @@ impl Proxy {
         loop {
             let members = changes.borrow_and_update().clone();
             let listed = current.take().filter(|probe| members.servers.contains(&probe.url));
-            let best = best_member(listed, &members).await;
+            let superseded = self.superseded.borrow().clone();
+            let best = best_member(listed, &members, &superseded).await;
 
             let is_ready = best.as_ref().is_some_and(|(_, health)| *health >= Health::Unknown);
             if let Some((probe, health)) = best {
+                if let Some(ancestry) = probe.ancestry.as_ref().filter(|_| health == Health::Ready) {
+                    self.set_superseded(&ancestry.ancestors);
+                }
                 self.shared.choose(&probe.url, health);
                 current = Some(probe);
             }
@@ -134,6 +155,12 @@ impl Proxy {
 impl Shared {
     fn choose(&self, url: &str, health: Health) {
         self.chosen.send_if_modified(|chosen| match chosen {
+            _ if health == Health::Superseded => {
+                let Some(former) = chosen.take() else { return false };
+                warn!(from = former.url, "waiting for a member of the restored or recovered cluster");
+                former.left.cancel();
+                true
+            }
             Some(chosen) if chosen.url == url => std::mem::replace(&mut chosen.health, health) != health,
             _ => {
                 let new = Chosen { url: url.to_owned(), health, left: CancellationToken::new() };
@@ -176,37 +203,49 @@ impl Shared {
 }
 
 impl Probe {
-    async fn health(&mut self, members: &Endpoint) -> Health {
+    async fn health(&mut self, members: &Endpoint, superseded: &[String]) -> Health {
+        let health = self.ask(members).await.unwrap_or(Health::Silent);
+        let is_superseded = match &self.ancestry {
+            Some(ancestry) => superseded.contains(&ancestry.lineage),
+            // A member that is down or starting may come up with the old data.
+            None => !superseded.is_empty() && health < Health::Unknown,
+        };
+        if is_superseded { Health::Superseded } else { health }
+    }
+
+    async fn ask(&mut self, members: &Endpoint) -> Result<Health> {
         let client = match self.client.take() {
             Some(client) => client,
-            None => match Transport::connect(Endpoint { servers: vec![self.url.clone()], ..members.clone() })
-            {
-                Ok(transport) => Client::new(transport, "binnacle-node").with_timeout(PROBE_TIMEOUT),
-                Err(_) => return Health::Silent,
-            },
+            None => {
+                let transport =
+                    Transport::connect(Endpoint { servers: vec![self.url.clone()], ..members.clone() })?;
+                Client::new(transport, "binnacle-node").with_timeout(PROBE_TIMEOUT)
+            }
         };
 
-        let health = match client.get_raw("/readyz").await {
-            Ok(_) => Health::Ready,
-            Err(error) => match error.status().map(|status| status.code) {
-                Some(401 | 403) => Health::Unknown,
-                Some(_) => Health::NotReady,
-                None => return Health::Silent,
-            },
-        };
+        let (status, headers) = client.probe("/readyz").await?;
         self.client = Some(client);
-        health
+        self.ancestry = Ancestry::from_headers(&headers);
+        Ok(match status.as_u16() {
+            200..300 => Health::Ready,
+            401 | 403 => Health::Unknown,
+            _ => Health::NotReady,
+        })
     }
 }
 
 /// The current one, unless it fails twice and another is healthier.
-async fn best_member(current: Option<Probe>, members: &Endpoint) -> Option<(Probe, Health)> {
+async fn best_member(
+    current: Option<Probe>,
+    members: &Endpoint,
+    superseded: &[String],
+) -> Option<(Probe, Health)> {
     let mut best = None;
     if let Some(mut probe) = current {
-        let mut health = probe.health(members).await;
+        let mut health = probe.health(members, superseded).await;
         if health < Health::Unknown {
             sleep(RETRY_PAUSE).await;
-            health = probe.health(members).await;
+            health = probe.health(members, superseded).await;
         }
         if health >= Health::Unknown {
             return Some((probe, health));
@@ -219,8 +258,8 @@ async fn best_member(current: Option<Probe>, members: &Endpoint) -> Option<(Prob
     let mut answers: FuturesUnordered<_> = others
         .map(|url| async {
             sleep(Duration::from_millis(rand::random_range(0..SPREAD_MS))).await;
-            let mut probe = Probe { url: url.clone(), client: None };
-            let health = probe.health(members).await;
+            let mut probe = Probe { url: url.clone(), client: None, ancestry: None };
+            let health = probe.health(members, superseded).await;
             (probe, health)
         })
         .collect();

@@ -84,6 +84,16 @@ impl Handle {
         self.parts.cluster.peers.lineage.get()
     }
 
+    /// Like `lineage`, but with its id, which the first proposal supplies.
+    #[doc(hidden)]
+    pub async fn wait_for_lineage(&self) -> Result<Lineage, ProposeError> {
+        if self.lineage().awaited_state().is_some() {
+            let no_effect = Command::LeaseCheckpoint(mvcc::LeaseCheckpoint { leases: Vec::new() });
+            self.propose(Caller::System, no_effect).await?;
+        }
+        Ok(self.lineage())
+    }
+
     /// The lineages that `set_ancestors` has named, also before a restart.
     #[doc(hidden)]
     pub fn ancestors(&self) -> Vec<Lineage> {

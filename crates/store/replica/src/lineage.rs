@@ -101,6 +101,11 @@ impl Lineage {
         is_open || self.agrees_with(earlier) || self.was_recovered_from(earlier)
     }
 
+    /// Whether it began with the data of another lineage.
+    pub fn has_predecessor(self) -> bool {
+        matches!(self.origin, Origin::Restored | Origin::Recovered)
+    }
+
     pub(crate) fn was_recovered_from(self, other: Lineage) -> bool {
         self.parent != 0 && self.parent == other.id
     }

@@ -97,9 +97,12 @@ impl MembershipChanges {
                     Ok(Answer::Refused(error)) => Err(error),
                     Ok(Answer::NotLeader) => Err(MembershipError::NotLeader),
                     Ok(_) | Err(AskError::TimedOut) => Err(MembershipError::Timeout { waited: timeout }),
-                    Err(AskError::Link(_) | AskError::Refused(_) | AskError::Codec(_)) => {
-                        Err(MembershipError::NotLeader)
-                    }
+                    Err(
+                        AskError::Link(_)
+                        | AskError::Refused(_)
+                        | AskError::NotUnderstood(_)
+                        | AskError::Codec(_),
+                    ) => Err(MembershipError::NotLeader),
                 }
             };
             match result {

@@ -48,6 +48,7 @@ mod queue;
 pub mod recovery;
 mod serve;
 mod services;
+mod serving;
 mod shortage;
 mod status;
 mod tls;
@@ -68,6 +69,7 @@ pub use jwt::{Jwt, JwtError};
 pub use member::{Ports, RunError, StartError, Store, start, start_with_backup};
 pub use metrics::read_descriptors;
 pub use serve::ListenError;
+pub use serving::Serving;
 pub use tls::TlsError;
 pub use url::{Place, Url, UrlError};
 

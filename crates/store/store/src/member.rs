@@ -264,6 +264,11 @@ impl Store {
         self.internals.context.past.clone()
     }
 
+    #[doc(hidden)]
+    pub fn serving(&self) -> crate::Serving {
+        crate::Serving(self.internals.clone())
+    }
+
     pub fn ports(&self) -> Ports {
         self.ports.clone()
     }

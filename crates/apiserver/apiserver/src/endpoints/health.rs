@@ -87,6 +87,8 @@ enum CheckError {
     Configuration(#[from] storage::etcd::ReadError),
     #[error(transparent)]
     Store(#[from] storage::HealthError),
+    #[error("{0}")]
+    OwnMember(String),
     #[error("not finished")]
     Starting,
     #[error("process is shutting down")]
@@ -111,7 +113,11 @@ pub(crate) async fn serve(
         }));
     }
     let query = request.parts().uri.query().unwrap_or("");
-    Some(Ok(all(server, endpoint, &checks, query).await))
+    let mut response = all(server, endpoint, &checks, query).await;
+    if let Some(member) = server.0.own_member.get().filter(|_| endpoint == "readyz") {
+        member.add_readiness_headers(response.headers_mut());
+    }
+    Some(Ok(response))
 }
 
 pub(crate) fn paths(server: &ApiServer) -> Vec<String> {
@@ -244,7 +250,10 @@ async fn run(server: &ApiServer, endpoint: &str, check: Check, began: Instant) -
             Ok(server.cacher().check_configuration()?)
         }
         Check::Store => Ok(server.cacher().healthy(config.etcd_health_timeout).await?),
-        Check::StoreReadiness => Ok(server.cacher().healthy(config.etcd_readiness_timeout).await?),
+        Check::StoreReadiness => {
+            server.check_own_member().map_err(CheckError::OwnMember)?;
+            Ok(server.cacher().healthy(config.etcd_readiness_timeout).await?)
+        }
         Check::Started | Check::CachesFilled | Check::Controller(_) if phase == Phase::Starting => {
             Err(CheckError::Starting)
         }

@@ -4,10 +4,11 @@ use anyhow::Result;
 use machines::advice::Advice;
 use machines::agreed::{Agreed, UP};
 use machines::service::holdings::{Comparison, Holdings};
+use replica::Lineage;
 use terminal::quoted;
 
 use super::Finding::{self, Fine, Problem, Warning};
-use super::{Answer, advice};
+use super::{Answer, advice, split_brain};
 use crate::commands::member::Member;
 
 pub(super) fn of_data(members: &[Member], compared: Result<Comparison>) -> Vec<Finding> {
@@ -63,9 +64,16 @@ pub(super) fn check(members: &[Member], answers: &[(&str, Answer)]) -> Vec<Findi
         let advice = Advice { name, dir: Some(&own.dir) };
         let is_listed = members.iter().any(|member| member.label() == *name && member.id == own.id);
         if !is_listed || own.lineage != reference.lineage {
+            // Restored data may be the only copy of what the operator wants to keep.
+            let may_be_newer = Lineage::parse(&own.lineage).is_some_and(Lineage::has_predecessor)
+                && !reference.ancestors.contains(&own.lineage);
+            let remedy = match may_be_newer {
+                true => format!("it was restored or recovered: {}", split_brain::REMEDY),
+                false => format!("stop it; {}", advice.replace()),
+            };
             findings.push(Problem(
                 format!("the machine of {name} serves another history, {}", own.lineage),
-                format!("stop it; {}", advice.replace()),
+                remedy,
             ));
             continue;
         }
@@ -131,7 +139,7 @@ mod tests {
     }
 
     /// With another value in one field of the leader's holdings.
-    fn with(field: &str, value: &Value) -> Vec<String> {
+    fn with(field: &str, value: &Value) -> Vec<Finding> {
         let answers = [("m1", "1"), ("m2", "2"), ("m3", "3")].map(|(name, id)| {
             let settings = json!({"controllers.cluster-cidr": "10.244.0.0/16"});
             let mut holdings =
@@ -142,12 +150,12 @@ mod tests {
             let report = serde_json::from_value(json!({"holdings": holdings})).unwrap();
             (name, Answer { report, ahead_ms: (0, 0) })
         });
-        objections(check(&members(), &answers))
+        check(&members(), &answers)
     }
 
     #[test]
     fn the_member_that_differs_from_the_others_is_named() {
-        assert!(with("lineage", &json!("a")).is_empty());
+        assert!(objections(with("lineage", &json!("a"))).is_empty());
         for (field, value, expected) in [
             ("lineage", json!("b"), "the machine of m3 serves another history, b"),
             ("id", json!("4"), "the machine of m3 serves another history, a"),
@@ -158,8 +166,16 @@ mod tests {
                 "cluster-cidr of controllers is not set on m3, and 10.244.0.0/16 in the cluster",
             ),
         ] {
-            assert_eq!(with(field, &value), [format!("PROBLEM {expected}")]);
+            assert_eq!(objections(with(field, &value)), [format!("PROBLEM {expected}")]);
         }
+    }
+
+    #[test]
+    fn the_old_cluster_does_not_advise_resetting_a_restored_member() {
+        let advises_reset =
+            |lineage| format!("{:?}", with("lineage", &json!(lineage))).contains("member reset");
+        assert!(advises_reset("founded-7-0-0"));
+        assert!(!advises_reset("restored-7-0-0"));
     }
 
     #[test]

@@ -91,7 +91,8 @@ fn of_member(name: &str, report: &Report) -> Vec<Finding> {
 
     let webhooks = report.webhooks.as_deref().unwrap_or_default();
     findings.extend(webhooks.iter().filter_map(|webhook| {
-        Some(Warning(
+        Some(objection(
+            webhook.blocks_requests,
             format!("{name} cannot reach the webhook {}: {}", webhook.name, webhook.error.as_ref()?),
             format!("start its server, or: `kubectl delete {}`", webhook.configuration),
         ))
@@ -199,6 +200,17 @@ mod tests {
                 "warning ca.crt of m1 ends in 100 days",
                 "PROBLEM b.crt of m1 ends in 3 days"
             ]
+        );
+    }
+
+    #[test]
+    fn a_dead_webhook_is_a_problem_if_it_blocks_requests() {
+        let webhook =
+            |blocks| json!({"configuration": "c", "name": "w", "error": "down", "blocksRequests": blocks});
+        let report = json!({"freeBytes": 1_u64 << 40, "webhooks": [webhook(true), webhook(false)]});
+        assert_eq!(
+            objections(of_member("m1", &serde_json::from_value(report).unwrap())),
+            ["PROBLEM m1 cannot reach the webhook w: down", "warning m1 cannot reach the webhook w: down"]
         );
     }
 

@@ -41,9 +41,9 @@ pub(super) fn check(members: &[Member], answers: &[(&str, Answer)]) -> Vec<Findi
         }
 
         // Every member reports the alarms of all.
-        for alarm in
-            member.alarms.iter().filter(|alarm| !alarm.contains("no leader") && alarms.insert(*alarm))
-        {
+        let reported = holdings.and_then(|holdings| holdings.serving_error.as_ref()).filter(|_| has_leader);
+        let unreported = member.alarms.iter().filter(|alarm| Some(*alarm) != reported);
+        for alarm in unreported.filter(|alarm| !alarm.contains("no leader") && alarms.insert(*alarm)) {
             let flags = holdings.map(|holdings| format!("{} ", holdings.ctl_flags)).unwrap_or_default();
             let mut remedy = "remove its cause (docs/guides/disaster-recovery.md)".to_owned();
             if alarm.contains("alarm") {
@@ -99,6 +99,11 @@ fn of_silent(member: &Member, error: &str, has_leader: bool) -> Finding {
 
 fn of_follower(member: &Member, holdings: Option<&Holdings>, newest: u64) -> Option<Finding> {
     let name = member.label();
+    if let Some(reason) = holdings.and_then(|holdings| holdings.serving_error.as_ref()) {
+        let remedy = "remove the cause, and it becomes ready again; until then, nodes prefer other members";
+        return Some(Problem(format!("{name} is not ready: {reason}"), remedy.to_owned()));
+    }
+
     let what = if !member.has_leader {
         format!("{name} does not hear from the leader")
     } else if newest - member.applied > LAG_MAX {

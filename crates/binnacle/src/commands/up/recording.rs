@@ -46,6 +46,15 @@ pub(super) async fn keep(started: &Started) {
     let mut plan = started.member.live.plan.subscribe();
     drop(plan.wait_for(|plan| plan.advertised.is_some()).await);
 
+    let retry_lineage = async {
+        while started.member.roster.record_lineage().await.is_err() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    tokio::join!(retry_lineage, keep_updating(started));
+}
+
+async fn keep_updating(started: &Started) {
     loop {
         tokio::time::sleep(PERIOD).await;
         if let Err(error) = update(started).await {

@@ -95,6 +95,9 @@ pub struct Webhook {
     pub configuration: String,
     pub name: String,
     pub error: Option<String>,
+    /// Whether requests fail while the webhook is down. An older release does not say.
+    #[serde(default, rename = "blocksRequests")]
+    pub blocks_requests: bool,
 }
 
 pub async fn report(member: &super::Service, client: &Client, server: &ApiServer) -> Result<Value> {
@@ -183,15 +186,22 @@ async fn webhooks(client: &Client, server: &ApiServer) -> Result<Vec<Webhook>> {
                 continue;
             }
             checks.push(async move {
-                let error = reach(client, webhook).await.err().map(|error| format!("{error:#}"));
-                Webhook { configuration: configuration.clone(), name: webhook.name().to_owned(), error }
+                let blocks_requests =
+                    webhook.failure_policy() != Some("Ignore") && !webhook.rules().is_empty();
+                let error = reach(client, server, webhook).await.err().map(|error| format!("{error:#}"));
+                Webhook {
+                    configuration: configuration.clone(),
+                    name: webhook.name().to_owned(),
+                    error,
+                    blocks_requests,
+                }
             });
         }
     }
     Ok(join_all(checks).await)
 }
 
-async fn reach(client: &Client, webhook: ValidatingWebhook<'_>) -> Result<()> {
+async fn reach(client: &Client, server: &ApiServer, webhook: ValidatingWebhook<'_>) -> Result<()> {
     let (host, port) = match webhook.client_config().url() {
         Some(url) => {
             let uri: http::Uri = url.parse()?;
@@ -210,7 +220,13 @@ async fn reach(client: &Client, webhook: ValidatingWebhook<'_>) -> Result<()> {
         .context("no answer")
         .and_then(|stream| Ok(stream?))
         .with_context(|| format!("{host}:{port}"))?;
-    Ok(())
+
+    // An expired certificate or a frozen server blocks requests just as a closed port does.
+    let probed = timeout(CONNECT_TIMEOUT, server.probe_webhook(webhook.client_config().json())).await;
+    probed
+        .context("no answer")
+        .and_then(|result| result.map_err(anyhow::Error::msg))
+        .with_context(|| format!("{host}:{port}"))
 }
 
 /// A ready endpoint behind a port of a Service.

@@ -1,6 +1,6 @@
 //! What a member really holds, for `binnacle doctor` to compare: lineage, settings, keys and data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,6 +27,13 @@ pub struct Holdings {
     /// In hexadecimal, as in the list of members.
     pub id: String,
     pub lineage: String,
+    /// The lineages that this one has superseded.
+    pub ancestors: Vec<String>,
+    /// The URLs of the API servers before the last restore or recovery.
+    pub former_servers: BTreeSet<String>,
+    pub hears_foreign_leader: bool,
+    /// Why clients should use another member.
+    pub serving_error: Option<String>,
     /// Why a linearizable read fails.
     pub read_error: Option<String>,
     pub is_quarantined: bool,
@@ -64,6 +71,10 @@ impl Holdings {
         Ok(Holdings {
             id: format!("{:x}", roster.handle.identity().member_id),
             lineage: roster.handle.lineage().to_string(),
+            ancestors: roster.ancestors(),
+            former_servers: roster.read_former_servers().await?,
+            hears_foreign_leader: roster.handle.hears_foreign_leader(),
+            serving_error: roster.serving.check().err().map(|reason| reason.to_string()),
             read_error,
             is_quarantined: roster.handle.status().quarantined,
             dir: member.dir.clone(),
