@@ -59,7 +59,6 @@ def run_and_report(options: argparse.Namespace, name: str, text: str) -> runner.
     lines = [
         f"{name}: {result.verdict} ({result.steps} steps, {result.writes} writes, {time.monotonic() - began:.0f} s)"
     ]
-    lines += [line for line in transcript if "known difference" in line][:1]
     lines += [line for line in transcript if "the node needs its advice" in line]
     if result.verdict != "ok":
         lines += [f"  | {line}" for line in transcript[-TRANSCRIPT_LINES_SHOWN:]]

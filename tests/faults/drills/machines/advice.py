@@ -79,7 +79,7 @@ def of_logs(cluster: Cluster) -> list[Advice]:
     advice = []
     for machine in cluster.members():
         if machine.has_ended_by_itself():
-            advice.append(Advice(machine.output().rpartition("binnacle: ")[2], machine, [machine]))
+            advice.append(Advice(machine.read_failure().rpartition("binnacle: ")[2], machine, [machine]))
         elif machine.is_running() and not serves(machine):
             lines = re.findall(r"(?:WARN|ERROR) (.*`)", machine.output())
             advice += [Advice(line, machine, [machine]) for line in lines[-1:]]
@@ -170,6 +170,7 @@ def take_out(flag: str, file: Path) -> None:
 def type_command(cluster: Cluster, place: Machine, subject: Machine, words: list[str]) -> bool:
     match words:
         case ["binnacle", "up", *flags]:
+            place.stop_restarting()
             if place.is_running() or place.is_lost:
                 return False
             place.start(*flags)

@@ -44,6 +44,8 @@ def request(machine: Machine, port: int, identity: str, path: str, body: object)
             else:
                 connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
             with connection.getresponse() as response:
-                return json.load(response) if response.status < 300 else None
+                if response.status >= 300:
+                    return None
+                return response.read() if path == "/readyz" else json.load(response)
     except (OSError, http.client.HTTPException):
         return None

@@ -72,6 +72,7 @@ class Cluster:
     def working(self) -> list[Machine]:
         """The members that have no reason not to serve."""
         running = [each for each in self.members() if each.is_running() and each.port.is_plugged]
+        running = [each for each in running if not each.has_ended_by_itself()]
         return [each for each in running if not (each.is_damaged or each.is_misplaced or each.has_wrong_clock())]
 
     def has_majority(self) -> bool:

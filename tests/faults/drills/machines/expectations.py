@@ -59,6 +59,24 @@ def settle(cluster: Cluster, *machines: Machine) -> None:
 
 
 @step
+def restarted(cluster: Cluster, *machines: Machine) -> None:
+    """The members exit, unless they wait for their address, and the supervisor restarts them. Then like `settle`."""
+    before = {machine: machine.restarts for machine in machines if not machine.is_misplaced}
+    for _ in attempts():
+        if all(machine.restarts > count for machine, count in before.items()):
+            return settle(cluster, *machines)
+        laws.check_data(cluster)
+    raise Broken(Law.COMMANDS, f"not all of {machines} exit")
+
+
+@step
+def keep_checking(cluster: Cluster, seconds: str) -> None:
+    """Checks the laws about writes and data again and again, for a wrong answer that lasts only a moment."""
+    for _ in attempts(limit_s=float(seconds)):
+        laws.check_data(cluster)
+
+
+@step
 def says(_: Cluster, machine: Machine, pattern: str) -> None:
     """The output of the machine's last start comes to match the regular expression."""
     require(machine.process, f"{machine} was not started")

@@ -207,6 +207,24 @@ def copied_folder(draw: Draw) -> Lines:
         yield from [f"start {target}", f"settle {target}"]
 
 
+def rollback(draw: Draw) -> Lines:
+    order = draw.shuffled()
+    for machine in order:
+        yield from [f"snapshot-disk {machine}", *["write"] * draw.randint(1, 12)]
+        if draw.chance(0.3):
+            # The lost history has elections, whose terms the rolled-back members use again.
+            yield from [draw.halt(*order), line("start", *order), "serving"]
+    yield "roll-back"
+
+    if draw.chance(0.7):
+        early = order[: len(order) // 2 + 1]
+        yield from [line("start", *early), line("serving", *early), "write"]
+        yield from draw.boot(*order[len(early) :])
+    else:
+        yield from draw.boot(*draw.shuffled())
+    yield "keep-checking 4"
+
+
 def one_restored(draw: Draw) -> Lines:
     one = draw.choice(draw.members)
     way = draw.choice(["restore-member", "restore-member", "reinstall", way_to_restore(draw)])
@@ -220,7 +238,7 @@ def all_restored(draw: Draw) -> Lines:
     one, *others = draw.shuffled()
     way = way_to_restore(draw)
     yield from [preparation(draw, way), "write", draw.halt(*draw.members), f"{way} {one}", "serving"]
-    yield from left_behind(draw, others)
+    yield from left_behind(draw, one, others)
 
 
 def way_to_restore(draw: Draw) -> str:
@@ -244,13 +262,17 @@ def recovery(draw: Draw) -> Lines:
         yield f"force-new-cluster {one}"
     else:
         yield from [f"recover {one}", f"cut-power {one}", f"start {one}", "serving"]
-    yield from left_behind(draw, others)
+    yield from left_behind(draw, one, others)
 
 
-def left_behind(draw: Draw, machines: list[str]) -> Lines:
+def left_behind(draw: Draw, survivor: str, machines: list[str]) -> Lines:
     yield "write"
-    if returning := [machine for machine in machines if draw.chance()]:
-        yield from [line("start", *returning), line("settle", *returning), "serving", "check", line("stop", *returning)]
+    if returning := [machine for machine in machines if draw.chance(0.75)]:
+        yield from [line("start", *returning), line("restarted", *returning), "serving", "check"]
+        if draw.chance(0.7):
+            # No member is there to tell them of their removal again.
+            yield from [draw.halt(survivor), line("restarted", *returning), f"start {survivor}", "serving"]
+        yield line("stop", *returning)
     yield from (f"reset {machine}" for machine in machines if draw.chance())
 
 
@@ -262,6 +284,7 @@ EPISODES: dict[Callable[[Draw], Lines], int] = {
     settings: 1,
     wrong_clock: 1,
     all_restored: 1,
+    rollback: 1,
     departure: 2,
     lost_machine: 2,
     recovery: 2,

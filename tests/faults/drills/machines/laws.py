@@ -15,14 +15,7 @@ from .outcome import Broken, Law, attempts, require
 def check_data(cluster: Cluster) -> list[Machine]:
     """Checks the first two laws, and returns the machines that serve."""
     running = [machine for machine in cluster.machines.values() if machine.is_running()]
-    judged = [machine for machine in running if machine.history is History.SHARED]
-
-    # Several members that were left behind can be a majority of the former cluster, as `recover` warns.
-    left_behind = [machine for machine in running if machine.history is History.LEFT_BEHIND]
-    if len(left_behind) == 1:
-        judged += left_behind
-    elif ask_all(left_behind, lambda machine: client.store_range(machine, count_only=True)):
-        note("  known difference: members that were left behind serve as the former cluster")
+    judged = [machine for machine in running if machine.history is not History.OWN]
 
     serving = check_writes(cluster, judged)
     check_same_data(judged)
@@ -101,6 +94,8 @@ def workplace(cluster: Cluster) -> Machine:
 def doctor(cluster: Cluster, machine: Machine) -> Typed:
     defect = certain_defect(cluster)
     typed = machine.type("doctor")
+    # The supervisor may have restarted a member meanwhile.
+    defect = defect and certain_defect(cluster)
 
     if typed.status not in (0, 1):
         raise Broken(Law.DOCTOR, f"it ends with status {typed.status} on {machine}")

@@ -6,6 +6,7 @@ import os
 import shlex
 import subprocess
 import sysconfig
+import threading
 import time
 from pathlib import Path
 
@@ -14,6 +15,8 @@ from .outcome import PATIENCE_S, Broken, Law, require
 
 FAKETIME = Path(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1")
 BEGAN = time.monotonic()
+# RestartSec of the package's unit.
+RESTART_PAUSE_S = 5
 
 
 class History(enum.Enum):
@@ -52,6 +55,11 @@ class Machine:
 
         self.process: subprocess.Popen[bytes] | None = None
         self.output_offset = 0
+        # Held while `process` is replaced, by a step or by the supervisor.
+        self.process_lock = threading.Lock()
+        # The output of the run after which the supervisor last restarted the member.
+        self.failed_output = ""
+        self.restarts = 0
         self.started_at = 0.0
         # Of the command that founded or joined, as a unit file would repeat them.
         self.first_flags: list[str] = []
@@ -80,7 +88,18 @@ class Machine:
         return process is not None and process.poll() is None
 
     def has_ended_by_itself(self) -> bool:
-        return self.process is not None and not self.is_running()
+        """Also true while the supervisor restarts it in vain."""
+        is_retrying = bool(self.failed_output) and not self.is_ready()
+        return self.process is not None and (not self.is_running() or is_retrying)
+
+    def read_failure(self) -> str:
+        with self.process_lock:
+            return self.failed_output if self.is_running() else self.output()
+
+    def stop_restarting(self) -> None:
+        """An operator stops a failing service before repairing or starting it."""
+        if self.has_ended_by_itself():
+            self.kill()
 
     def is_ready(self) -> bool:
         return self.is_running() and "Ctrl-C stops" in self.output()
@@ -99,34 +118,56 @@ class Machine:
         return self.log.read_bytes()[self.output_offset :].decode(errors="replace")
 
     def start(self, *flags: str) -> None:
+        self.stop_restarting()
         require(not self.is_running(), f"{self} runs already")
         arguments = ["up", *flags, *self.next_flags]
         self.next_flags = []
         self.started_at = time.monotonic()
         note(f"  {self}$ binnacle {shlex.join(arguments)} &")
+        with self.process_lock:
+            self.failed_output = ""
+            self.spawn(arguments)
 
+    def spawn(self, arguments: list[str]) -> None:
         with self.log.open("a") as log:
             print(f"--- {time.monotonic() - BEGAN:.1f} s: {shlex.join(arguments)}", file=log, flush=True)
             self.output_offset = log.tell()
             self.process = subprocess.Popen(self.command(arguments), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        threading.Thread(target=self.supervise, args=[self.process, arguments], daemon=True).start()
+
+    def supervise(self, process: subprocess.Popen[bytes], arguments: list[str]) -> None:
+        """Restarts a member that exits, as systemd does, unless a step has stopped it."""
+        while process.poll() is None:
+            time.sleep(0.2)
+        time.sleep(RESTART_PAUSE_S)
+        with self.process_lock:
+            if self.process is process:
+                note(f"  the supervisor restarts {self}")
+                self.failed_output = self.output()
+                self.spawn(arguments)
+                self.restarts += 1
+
+    def take_process(self) -> subprocess.Popen[bytes] | None:
+        with self.process_lock:
+            process, self.process = self.process, None
+        return process
 
     def stop(self) -> None:
-        if self.process:
-            self.process.terminate()
+        if process := self.take_process():
+            process.terminate()
             try:
-                self.process.wait(PATIENCE_S)
+                process.wait(PATIENCE_S)
             except subprocess.TimeoutExpired:
                 raise Broken(Law.COMMANDS, f"{self} does not end on SIGTERM") from None
-        self.process = None
 
     def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-        self.process = None
+        if process := self.take_process():
+            process.kill()
+            process.wait()
 
     def delete(self, path: Path) -> None:
         """Deletes the folder, or a part of it."""
+        self.stop_restarting()
         require(not self.is_running(), f"{self} still runs")
         require(path.resolve().is_relative_to(self.folder.resolve()), f"{path} is outside of the folder")
         run("rm", "-rf", path)
@@ -142,6 +183,9 @@ class Machine:
         self, *arguments: str, limit_s: float = PATIENCE_S, variables: dict[str, str] | None = None, answer: str = ""
     ) -> Typed:
         """Runs `binnacle`, and interrupts it after the limit. It has a terminal only if there is an answer."""
+        if arguments[0] == "recover" or arguments[:2] == ("member", "reset"):
+            self.stop_restarting()
+
         command = ["timeout", "--kill-after=5", str(limit_s), *self.command(list(arguments), **(variables or {}))]
         keyboard, terminal = os.openpty()
         os.write(keyboard, f"{answer}\n".encode())

@@ -1,5 +1,7 @@
 """Steps that happen to a machine: to its power, cable, address, clock and folder."""
 
+import os
+import shutil
 import signal
 import time
 
@@ -147,6 +149,51 @@ def put_folder(cluster: Cluster, source: Machine, machine: Machine, part: str = 
     run("cp", "-a", copy / part, machine.folder / part)
     machine.disk.sync()
     machine.is_misplaced = source is not machine and not part
+
+
+@step
+def snapshot_disk(cluster: Cluster, machine: Machine) -> None:
+    """Pauses the machine and copies its folder, as a hypervisor does."""
+    copy = cluster.root / f"{machine}.snapshot"
+    cluster.saved[copy] = set(cluster.ledger)
+    run("rm", "-rf", copy)
+
+    process = machine.process if machine.is_running() else None
+    if process:
+        process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
+    run("cp", "-a", machine.folder, copy)
+    if process:
+        process.send_signal(signal.SIGCONT)
+
+
+@step
+def roll_back(cluster: Cluster) -> None:
+    """All members go off and return to their snapshots. Only the writes before the first snapshot must remain."""
+    copies = {machine: cluster.root / f"{machine}.snapshot" for machine in cluster.members()}
+    require(all(copy in cluster.saved for copy in copies.values()), "a member has no snapshot")
+    kill(cluster, *copies)
+
+    for machine, copy in copies.items():
+        machine.delete(machine.folder)
+        run("cp", "-a", copy, machine.folder)
+        machine.disk.sync()
+    kept = set.intersection(*(cluster.saved[copy] for copy in copies.values()))
+    cluster.ledger = {name: revision for name, revision in cluster.ledger.items() if name in kept}
+
+
+@step
+def fill_disk(_: Cluster, machine: Machine, free_mib: str) -> None:
+    """Another program leaves so many MiB free."""
+    require(machine.disk.image, "there are no loop devices")
+    size = shutil.disk_usage(machine.disk.path).free - (int(free_mib) << 20)
+    run("fallocate", "--length", str(size), machine.disk.path / "filler")
+
+
+@step
+def free_disk(_: Cluster, machine: Machine) -> None:
+    """Deletes what `fill-disk` has written."""
+    (machine.disk.path / "filler").unlink(missing_ok=True)
 
 
 def intact_others(cluster: Cluster, machine: Machine) -> list[Machine]:

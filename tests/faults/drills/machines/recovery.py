@@ -1,4 +1,4 @@
-"""Steps that recover, reset and restore. Only they take writes out of the ledger."""
+"""Steps that recover, reset and restore. Only they and a rollback take writes out of the ledger."""
 
 import re
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from testbed import host
 
-from . import hardware, laws, page, script  # noqa: F401 - importing `page` registers all steps
+from . import hardware, laws, page, routing, script  # noqa: F401 - `page` and `routing` register steps
 from .cluster import Cluster
 from .machine import note
 from .outcome import Broken, Invalid
