@@ -1,10 +1,9 @@
 //! What a server learns from a store in its own process, beyond etcd's protocol: whether that member may serve.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use http::HeaderMap;
-
-use crate::ApiServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -17,19 +16,17 @@ pub trait OwnMember: Send + Sync {
     fn add_readiness_headers(&self, headers: &mut HeaderMap);
 }
 
-impl ApiServer {
-    /// Makes `/readyz` and the endpoints of the Service `kubernetes` follow this member. Only the first call counts.
-    #[doc(hidden)]
-    pub fn set_own_member(&self, member: Box<dyn OwnMember>) {
-        self.0.own_member.get_or_init(|| member);
+/// Empty if the store is in another process.
+#[derive(Default)]
+pub(crate) struct OwnMemberSlot(pub(crate) OnceLock<Box<dyn OwnMember>>);
+
+impl OwnMemberSlot {
+    pub(crate) fn check_serving(&self) -> Result<(), String> {
+        self.0.get().map_or(Ok(()), |member| member.check_serving())
     }
 
-    pub(crate) fn check_own_member(&self) -> Result<(), String> {
-        self.0.own_member.get().map_or(Ok(()), |member| member.check_serving())
-    }
-
-    pub(crate) async fn wait_for_own_member(&self, is_serving: bool) {
-        while self.check_own_member().is_ok() != is_serving {
+    pub(crate) async fn wait_until_serving(&self, is_serving: bool) {
+        while self.check_serving().is_ok() != is_serving {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }

@@ -98,7 +98,7 @@ async fn start_unboxed(
         system_objects_created: CancellationToken::new(),
         mounted: OnceLock::new(),
         history: OnceLock::new(),
-        own_member: OnceLock::new(),
+        own_member: Default::default(),
         advertised: tokio::sync::watch::Sender::new(config.advertise_address),
         client_certificates: parking_lot::Mutex::default(),
     }));
@@ -130,8 +130,8 @@ fn start_controllers(server: &ApiServer, secrets: Arc<SecretsWithoutToken>) {
                 () = poststart::kubernetes_service::run(server.0.registry.clone(), address, stop.clone()) => return,
                 Ok(()) = advertised.changed() => {}
                 // The lease of this address expires, and the other servers take it out of the endpoints.
-                () = server.wait_for_own_member(false) => {
-                    if stop.run_until_cancelled(server.wait_for_own_member(true)).await.is_none() {
+                () = server.0.own_member.wait_until_serving(false) => {
+                    if stop.run_until_cancelled(server.0.own_member.wait_until_serving(true)).await.is_none() {
                         return;
                     }
                 }

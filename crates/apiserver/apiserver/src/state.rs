@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cors::Cors;
 use crate::documents::Documents;
 use crate::lifecycle::Health;
-use crate::own_member::OwnMember;
+use crate::own_member::{OwnMember, OwnMemberSlot};
 use crate::past::KeyHistory;
 
 /// A running API server; clones share everything.
@@ -50,7 +50,7 @@ pub(crate) struct Layers {
     pub(crate) system_objects_created: CancellationToken,
     pub(crate) mounted: OnceLock<(&'static str, Handler)>,
     pub(crate) history: OnceLock<Box<dyn KeyHistory>>,
-    pub(crate) own_member: OnceLock<Box<dyn OwnMember>>,
+    pub(crate) own_member: OwnMemberSlot,
     /// `Config::advertise_address`, unless `advertise` has replaced it.
     pub(crate) advertised: watch::Sender<Option<IpAddr>>,
     /// Those of closed connections are removed when the list is full.
@@ -82,6 +82,12 @@ impl ApiServer {
     /// Gives every stored kind the subresource `history`. Only the first call counts.
     pub fn serve_history(&self, store: Box<dyn KeyHistory>) {
         self.0.history.get_or_init(|| store);
+    }
+
+    /// Makes `/readyz` and the endpoints of the Service `kubernetes` follow this member. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_own_member(&self, member: Box<dyn OwnMember>) {
+        self.0.own_member.0.get_or_init(|| member);
     }
 
     /// Replaces `Config::advertise_address` while the server runs.

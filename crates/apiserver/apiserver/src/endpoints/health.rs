@@ -114,7 +114,7 @@ pub(crate) async fn serve(
     }
     let query = request.parts().uri.query().unwrap_or("");
     let mut response = all(server, endpoint, &checks, query).await;
-    if let Some(member) = server.0.own_member.get().filter(|_| endpoint == "readyz") {
+    if let Some(member) = server.0.own_member.0.get().filter(|_| endpoint == "readyz") {
         member.add_readiness_headers(response.headers_mut());
     }
     Some(Ok(response))
@@ -251,7 +251,7 @@ async fn run(server: &ApiServer, endpoint: &str, check: Check, began: Instant) -
         }
         Check::Store => Ok(server.cacher().healthy(config.etcd_health_timeout).await?),
         Check::StoreReadiness => {
-            server.check_own_member().map_err(CheckError::OwnMember)?;
+            server.0.own_member.check_serving().map_err(CheckError::OwnMember)?;
             Ok(server.cacher().healthy(config.etcd_readiness_timeout).await?)
         }
         Check::Started | Check::CachesFilled | Check::Controller(_) if phase == Phase::Starting => {
