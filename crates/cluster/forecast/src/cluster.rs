@@ -37,9 +37,11 @@ use crate::source::Source;
 
 /// Those that make, end or count pods. That of CronJobs is left out, so that virtual time starts no Job.
 const CONTROLLERS: &str = "daemonset,deployment,job,replicaset,replicationcontroller,statefulset,disruption,\
-    horizontalpodautoscaling,resourcequota,serviceaccount,nodelifecycle,taint-eviction-controller,podgc,\
-    persistentvolume-binder,ephemeral-volume,pv-protection,pvc-protection,resourceclaim-controller,\
-    device-taint-eviction-controller";
+    horizontalpodautoscaling,resourcequota,serviceaccount,\
+    persistentvolume-binder,ephemeral-volume,pv-protection,pvc-protection,resourceclaim-controller";
+/// These evict the pods of nodes and devices that are lost or tainted.
+const NODE_CONTROLLERS: &str =
+    ",nodelifecycle,taint-eviction-controller,podgc,device-taint-eviction-controller";
 /// Lost nodes are emptied together. The slower rates of an unhealthy zone stay, as they can change the outcome.
 const TUNING: &str = "--node-eviction-rate=1000";
 /// Longer than the scheduler's backoff, the start of a pod, and the period of an autoscaler.
@@ -58,6 +60,8 @@ pub(crate) struct Cluster {
     pub(crate) user: Client,
     /// The same, and stores nothing.
     pub(crate) dry_run: Client,
+    /// An administrator whose requests get no strict field validation.
+    pub(crate) lenient_user: Client,
     pub(crate) scheduler: Probe,
     trace: Arc<Mutex<Trace>>,
     tasks: Tasks,
@@ -111,7 +115,8 @@ impl Cluster {
 
         let user = gate.client("admin", &["system:masters"], Caller::User);
         let dry_run = gate.client("admin", &["system:masters"], Caller::DryRun);
-        let cluster = Cluster { user, dry_run, scheduler, trace, tasks, _store: store };
+        let lenient_user = gate.client("admin", &["system:masters"], Caller::Controller);
+        let cluster = Cluster { user, dry_run, lenient_user, scheduler, trace, tasks, _store: store };
         cluster.rest(SHORT).await?;
         cluster.trace().begin();
 
@@ -175,6 +180,7 @@ fn controllers(
     never: CancellationToken,
 ) -> Result<BoxFuture<'static, ()>> {
     let collector = if source.has_all_owners { ",garbagecollector" } else { "" };
+    let of_nodes = if source.runs_node_controllers { NODE_CONTROLLERS } else { "" };
     let of_account = {
         let gate = gate.clone();
         move |account: &str| {
@@ -183,7 +189,7 @@ fn controllers(
         }
     };
     let config = controllers::Config {
-        controllers: format!("{CONTROLLERS}{collector}").parse().map_err(anyhow::Error::msg)?,
+        controllers: format!("{CONTROLLERS}{of_nodes}{collector}").parse().map_err(anyhow::Error::msg)?,
         identities: Identities::Local(Arc::new(of_account)),
         tuning: controllers::command::parse_options(vec![TUNING.into()])?.tuning,
         ..controllers::Config::default()

@@ -17,6 +17,7 @@ mod source;
 
 // The copy, and what happens on it.
 mod cluster;
+mod rehearse;
 mod run;
 
 // Several runs.
@@ -29,4 +30,6 @@ pub use answer::{
     Advice, Availability, BudgetOutcome, Fate, Forecast, MissingNodes, PodOutcome, Refusal, Runs, Verdict,
 };
 pub use change::{Change, Nodes, Options};
+pub use rehearse::{Rehearsal, Requests, Snapshot, rehearse};
 pub use runs::forecast;
+pub use source::extent::{Extent, Unread};

@@ -1,8 +1,9 @@
 //! Reads from a cluster what admission, controllers and scheduler look at, with the caller's rights.
 //!
-//! Invariants: it sends nothing but GET. All lists are of one resource version, if the server can give that.
+//! Invariants: it sends nothing but GET. All lists of a forecast are of one resource version, if the server can.
 //! Not here: what is left out of an object (source/trim.rs), the objects of a question (source/manifests.rs).
 
+pub(crate) mod extent;
 mod manifests;
 mod trim;
 
@@ -62,6 +63,7 @@ pub(crate) struct Source {
     pub(crate) service_ranges: Option<ServiceRanges>,
     /// The source has all owners, so the garbage collector can run.
     pub(crate) has_all_owners: bool,
+    pub(crate) runs_node_controllers: bool,
     /// Those of which the source shows that they run.
     pub(crate) provisioners: BTreeSet<String>,
     /// What is applied or scaled, in its order.
@@ -89,6 +91,7 @@ struct Listed {
 
 struct Reader<'a> {
     client: &'a Client,
+    release: Release,
     served: Served,
     resource_version: String,
     assembly: Assembly,
@@ -99,16 +102,7 @@ struct Reader<'a> {
 }
 
 pub(crate) async fn read(client: &Client, change: &Change) -> Result<Source> {
-    let (release, served) = tokio::try_join!(client.release(), client.served())?;
-    let mut reader = Reader {
-        client,
-        served,
-        resource_version: String::new(),
-        assembly: Assembly::default(),
-        progress: Progress::new("reading the cluster", 0),
-        pointers: Vec::new(),
-        unread: BTreeSet::new(),
-    };
+    let mut reader = Reader::open(client).await?;
     let mut manifests = manifests::of(client, &reader.served, change).await?;
 
     // The first list fixes the version of the others.
@@ -121,35 +115,7 @@ pub(crate) async fn read(client: &Client, change: &Change) -> Result<Source> {
     reader.read_parameters().await?;
     reader.read_stored(&mut manifests).await?;
 
-    let Reader { resource_version, mut assembly, mut unread, served, .. } = reader;
-    let is_read =
-        |failure: &&String| KINDS.iter().any(|(group, _)| failure.starts_with(&format!("{group}/")));
-    unread.extend(served.failures.iter().filter(is_read).cloned());
-    if !unread.is_empty() {
-        assembly.set_partial();
-    }
-
-    let copy = assembly.finish(true)?;
-    unread.extend(Some(copy.unserved).filter(|unserved| !unserved.is_empty()));
-
-    let emulated = release.clamp(Release::OLDEST_EMULATED, Release::NEWEST);
-    let note = (emulated != release)
-        .then(|| format!("the cluster is of Kubernetes {release}; the rules of {emulated} were run"));
-    let controllers: controllers::Selection = copy.controllers.parse().map_err(anyhow::Error::msg)?;
-
-    Ok(Source {
-        resource_version,
-        release: emulated,
-        inventory: inventory(&copy.contents),
-        contents: copy.contents,
-        service_ranges: copy.service_ranges,
-        has_all_owners: controllers.runs("garbage-collector-controller"),
-        provisioners: copy.provisioners,
-        manifests,
-        gap: (!unread.is_empty())
-            .then(|| format!("could not be read: {}", Vec::from_iter(unread).join(", "))),
-        notes: note.into_iter().collect(),
-    })
+    reader.finish(manifests)
 }
 
 impl Source {
@@ -168,6 +134,7 @@ impl Source {
             contents: copy.contents,
             service_ranges: None,
             has_all_owners: true,
+            runs_node_controllers: true,
             provisioners: copy.provisioners,
             manifests: Vec::new(),
             gap: None,
@@ -244,7 +211,54 @@ impl Selection {
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    async fn open(client: &'a Client) -> Result<Reader<'a>> {
+        let (release, served) = tokio::try_join!(client.release(), client.served())?;
+        Ok(Reader {
+            client,
+            release,
+            served,
+            resource_version: String::new(),
+            assembly: Assembly::default(),
+            progress: Progress::new("reading the cluster", 0),
+            pointers: Vec::new(),
+            unread: BTreeSet::new(),
+        })
+    }
+
+    fn finish(self, manifests: Vec<Manifest>) -> Result<Source> {
+        let Reader { resource_version, mut assembly, mut unread, served, release, .. } = self;
+        let is_read =
+            |failure: &&String| KINDS.iter().any(|(group, _)| failure.starts_with(&format!("{group}/")));
+        unread.extend(served.failures.iter().filter(is_read).cloned());
+        if !unread.is_empty() {
+            assembly.set_partial();
+        }
+
+        let copy = assembly.finish(true)?;
+        unread.extend(Some(copy.unserved).filter(|unserved| !unserved.is_empty()));
+
+        let emulated = release.clamp(Release::OLDEST_EMULATED, Release::NEWEST);
+        let note = (emulated != release)
+            .then(|| format!("the cluster is of Kubernetes {release}; the rules of {emulated} were run"));
+        let controllers: controllers::Selection = copy.controllers.parse().map_err(anyhow::Error::msg)?;
+
+        Ok(Source {
+            resource_version,
+            release: emulated,
+            inventory: inventory(&copy.contents),
+            contents: copy.contents,
+            service_ranges: copy.service_ranges,
+            has_all_owners: controllers.runs("garbage-collector-controller"),
+            runs_node_controllers: true,
+            provisioners: copy.provisioners,
+            manifests,
+            gap: (!unread.is_empty())
+                .then(|| format!("could not be read: {}", Vec::from_iter(unread).join(", "))),
+            notes: note.into_iter().collect(),
+        })
+    }
+
     fn select(&self, group: &str, plural: &str) -> Option<Selection> {
         let mut preferred = self.served.resources.iter().filter(|resource| resource.preferred);
         preferred.find(|resource| resource.group == group && resource.plural == plural).map(Selection::all)

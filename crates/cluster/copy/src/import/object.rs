@@ -168,6 +168,10 @@ impl Object {
         }))
     }
 
+    pub fn uid(&self) -> &str {
+        &self.uid
+    }
+
     pub fn value(&self) -> Value {
         serde_json::from_slice(&self.text).unwrap_or_default()
     }

@@ -204,7 +204,8 @@ impl Observer {
         let stored = kind.and_then(|kind| cache.get_json(kind, &key));
         traced.is_foreign = stored.is_none_or(|stored| meta::of(stored).uid() != owner.uid);
 
-        if traced.is_foreign && owner.kind != "DaemonSet" && !trace.retired.contains(owner.uid) {
+        let is_retired = trace.retires_all || trace.retired.contains(owner.uid);
+        if traced.is_foreign && owner.kind != "DaemonSet" && !is_retired {
             let action = Action::create(Kind::Pod, replacement(pod));
             self.actions.get_mut().entry(pod.key()).or_default().push(action);
         }

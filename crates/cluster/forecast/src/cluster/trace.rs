@@ -41,6 +41,8 @@ pub(crate) struct Trace {
     pub(crate) doubts: BTreeSet<Doubt>,
     /// The uids of controllers that do not run, and whose pods are not to be replaced.
     pub(crate) retired: HashSet<String>,
+    /// Treats all such controllers as retired. In a rehearsal, a missing controller was probably deleted.
+    pub(crate) retires_all: bool,
     pub(crate) forbids_preemption: bool,
 
     pub(crate) has_begun: bool,

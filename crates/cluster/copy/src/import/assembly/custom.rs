@@ -13,6 +13,7 @@ use apimachinery::views::apiextensionsv1::CustomResourceDefinition;
 use apimachinery::views::apiregistrationv1::APIService;
 use apimachinery::views::policyv1::PodDisruptionBudget;
 use apimachinery::{Value, meta};
+use kubeclient::ApiResource;
 use serde_json::json;
 use storage::crd;
 use storage::resources::{PODS, ResourceId};
@@ -36,6 +37,14 @@ struct Evidence {
 }
 
 impl Assembly {
+    /// Makes up a CRD for a resource from discovery, unless the real one was added.
+    pub fn ensure_definition(&mut self, resource: &ApiResource) -> Result<()> {
+        let evidence =
+            Evidence { versions: [resource.version.clone()].into(), is_namespaced: resource.namespaced };
+        let kind = (resource.group.clone(), resource.kind.clone());
+        self.stand_in(definition(&kind, &resource.plural, &evidence, false))
+    }
+
     pub(super) fn stand_in_for_custom_kinds(&mut self) -> Result<()> {
         // By kind, the path of the replicas if it has the subresource `scale`.
         let mut defined = BTreeMap::<Kind, Option<String>>::new();
@@ -60,7 +69,12 @@ impl Assembly {
         }
 
         for (kind, evidence) in self.undefined_kinds(&defined) {
-            self.stand_in(definition(&kind, &evidence, scaled.contains(&kind)))?;
+            self.stand_in(definition(
+                &kind,
+                &plural(&kind.1.to_lowercase()),
+                &evidence,
+                scaled.contains(&kind),
+            ))?;
         }
         Ok(())
     }
@@ -151,9 +165,8 @@ fn set_at(object: &mut Value, path: &str, replicas: i64) {
 }
 
 /// An established definition that takes any content.
-fn definition((group, kind): &Kind, evidence: &Evidence, has_scale: bool) -> Value {
+fn definition((group, kind): &Kind, plural: &str, evidence: &Evidence, has_scale: bool) -> Value {
     let singular = kind.to_lowercase();
-    let plural = plural(&singular);
     let names =
         json!({"kind": kind, "listKind": format!("{kind}List"), "singular": singular, "plural": plural});
 
