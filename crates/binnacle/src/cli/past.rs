@@ -153,10 +153,16 @@ pub(crate) struct Revert {
     /// A time such as 2026-05-04T12:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "TIME", value_parser = time_ms)]
     pub(crate) to: Option<i64>,
-    /// The state after this revision
+    /// The state after this revision of the store, as `history` shows it; not a revision of a rollout or a Helm release
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) to_revision: Option<i64>,
-    /// Only say what would be done
+    /// Leave this object as it is; may be repeated
+    #[arg(long, value_name = "KIND/[NAMESPACE/]NAME")]
+    pub(crate) exclude: Vec<String>,
+    /// Do not ask for confirmation on a terminal. An unsafe revert is still refused
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    /// Only rehearse the revert, and show what would change
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

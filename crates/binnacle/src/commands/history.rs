@@ -1,9 +1,11 @@
 //! `binnacle history`, `undelete` and `revert`: finds the cluster or the store, and what is asked about.
 
+use std::io::{IsTerminal as _, Write as _, stderr, stdin, stdout};
+
 use anyhow::{Result, bail, ensure};
 use backup::Moment;
 use kubeclient::{Client, Transport};
-use undelete::{Cluster, Options, Selection};
+use undelete::{Cluster, Consent, Options, Selection};
 
 use crate::cli::past::{History, Revert, Subject, Undelete};
 use crate::kubeconfig;
@@ -39,10 +41,28 @@ pub(crate) async fn undelete(Undelete { since, since_revision, dry_run, subject 
     }
 }
 
-pub(crate) async fn revert(Revert { to, to_revision, dry_run, subject }: Revert) -> Result<()> {
+pub(crate) async fn revert(Revert { to, to_revision, exclude, yes, dry_run, subject }: Revert) -> Result<()> {
     let selection = subject.objects("revert")?;
-    undelete::revert(open(&subject).await?, &selection, moment(to_revision, to).unwrap_or_default(), dry_run)
-        .await
+    // A script that captures all output may have inherited a terminal, but nobody would see the question.
+    let is_interactive = stdin().is_terminal() && (stdout().is_terminal() || stderr().is_terminal());
+    let consent = match (dry_run, yes) {
+        (true, _) => Consent::DryRun,
+        (_, true) => Consent::Given,
+        _ if is_interactive => Consent::Ask(ask),
+        _ => Consent::Unattended,
+    };
+    let to = moment(to_revision, to).unwrap_or_default();
+    undelete::revert(open(&subject).await?, &selection, &exclude, to, consent).await
+}
+
+fn ask(question: &str) -> bool {
+    let prompt = format!("{question} Type yes to go on:");
+    let shown =
+        if stdout().is_terminal() { writeln!(stdout(), "{prompt}") } else { writeln!(stderr(), "{prompt}") };
+    let mut answer = String::new();
+    shown.is_ok()
+        && stdin().read_line(&mut answer).is_ok()
+        && matches!(&*answer.trim().to_lowercase(), "y" | "yes")
 }
 
 fn moment(revision: Option<i64>, time_ms: Option<i64>) -> Option<Moment> {

@@ -16,6 +16,7 @@ mod plan;
 mod scope;
 
 // Writing.
+mod revert;
 mod revive;
 
 use anyhow::{Result, bail};
@@ -26,7 +27,8 @@ use terminal::{printable, printable_lines, say};
 pub use self::keys::{Store, StoreAccess};
 pub use self::objects::Cluster;
 use self::plan::{Goal, Plan};
-use self::revive::Tally;
+pub use self::revert::{Consent, revert};
+use self::revive::{Mode, Tally};
 use self::scope::Scope;
 pub use self::scope::Selection;
 
@@ -98,26 +100,13 @@ pub async fn objects(
     is_dry_run: bool,
 ) -> Result<()> {
     let since = since.map(|since| Moment { revision: (since.revision - 1).max(0), ..since });
-    let Tally { done, failed, differing, existing } =
+    let Tally { done, failed, differing, existing, .. } =
         reach(cluster, selection, Goal::Undelete { since }, is_dry_run).await?;
     if let Some(label) = existing.filter(|_| done + failed == 0) {
         bail!("{label} exists; `history` shows its former versions");
     }
     say_differing(differing);
     conclude(done, failed, is_dry_run)
-}
-
-pub async fn revert(cluster: Cluster, selection: &Selection, to: Moment, is_dry_run: bool) -> Result<()> {
-    let Tally { done, failed, differing, .. } =
-        reach(cluster, selection, Goal::Revert { to }, is_dry_run).await?;
-    say_differing(differing);
-    match (done, failed) {
-        (0, 0) => say("nothing to revert"),
-        (_, 0) if is_dry_run => say(&format!("{done} would be reverted; nothing was changed")),
-        (_, 0) => say(&format!("{done} reverted")),
-        _ => bail!("{failed} of {} failed", done + failed),
-    }
-    Ok(())
 }
 
 /// Definitions come first, because the past of their objects can be read only while they are served.
@@ -133,7 +122,10 @@ async fn reach(mut cluster: Cluster, selection: &Selection, goal: Goal, is_dry_r
         plan.objects.retain(|former| definitions.iter().all(|done| done.label() != former.label()));
     }
 
-    revive::run(&cluster, plan, is_dry_run, &mut tally).await;
+    say_limits(&plan.notes);
+    plan.obstacles.iter().for_each(|obstacle| say(&printable(&obstacle.text)));
+    tally.failed += plan.obstacles.len();
+    revive::run(&cluster, &plan, if is_dry_run { Mode::DryRun } else { Mode::Write }, &mut tally).await;
     Ok(tally)
 }
 

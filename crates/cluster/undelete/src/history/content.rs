@@ -66,6 +66,25 @@ pub(super) fn difference(resource: &ApiResource, former: &Value, present: &Value
     (!paths.is_empty()).then(|| paths.join(", "))
 }
 
+/// Whether `now` is the object that a plan has seen, apart from its status.
+pub(super) fn is_unchanged(resource: &ApiResource, planned: &Value, now: &Value) -> bool {
+    meta::of(planned).uid() == meta::of(now).uid() && of(resource, planned) == of(resource, now)
+}
+
+/// Whether a field such as `secretName` or `configMapRef.name` below `value` has this name. `kind` is in lower case.
+pub(super) fn refers_to(value: &Value, kind: &str, name: &str) -> bool {
+    let has_name = |value: &Value| value == name || value["name"] == name;
+    match value {
+        Value::Array(items) => items.iter().any(|item| refers_to(item, kind, name)),
+        Value::Object(fields) => fields.iter().any(|(field, inner)| {
+            let is_named =
+                has_name(inner) || inner.as_array().is_some_and(|items| items.iter().any(has_name));
+            is_named && field.to_lowercase().contains(kind) || refers_to(inner, kind, name)
+        }),
+        _ => false,
+    }
+}
+
 fn compare(path: &str, former: &Value, present: &Value, paths: &mut Vec<String>) {
     match (former, present) {
         _ if former == present => {}

@@ -14,6 +14,10 @@ use serde_json::{Value, json};
 
 use super::plan::Former;
 
+pub(super) const FINISHED: &str = "they had finished, and would run again";
+/// The prefixes of the annotations in which controllers record the binding of a claim.
+const BINDING_ANNOTATIONS: [&str; 3] =
+    ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/"];
 /// Longer chains of owners are created in any order.
 pub(super) const OWNERS_DEPTH_MAX: usize = 8;
 /// The API server sets them on a Job's template, and selects by them.
@@ -68,7 +72,34 @@ pub(super) fn is_machinery(resource: &ApiResource) -> bool {
 /// Whether its deletion takes data or other objects with it.
 pub(super) fn holds_data(resource: &ApiResource) -> bool {
     is_definition(resource)
-        || matches!(name(resource), ("", "namespaces" | "persistentvolumeclaims" | "persistentvolumes"))
+        || is_namespace(resource)
+        || is_storage(resource)
+        || matches!(name(resource), ("snapshot.storage.k8s.io", "volumesnapshots" | "volumesnapshotcontents"))
+}
+
+pub(super) fn is_storage(resource: &ApiResource) -> bool {
+    matches!(name(resource), ("", "persistentvolumeclaims" | "persistentvolumes"))
+}
+
+pub(super) fn has_rollouts(resource: &ApiResource) -> bool {
+    matches!(name(resource), ("apps", "deployments" | "statefulsets" | "daemonsets"))
+}
+
+/// Whether objects of this kind reject or alter the writes of others.
+pub(super) fn is_admission_rule(resource: &ApiResource) -> bool {
+    stage(resource) == Stage::Limits || resource.group == "admissionregistration.k8s.io"
+}
+
+/// Whether both are Services, and have a cluster IP or a node port in common.
+pub(super) fn share_address(one: &Former, other: &Former) -> bool {
+    let list_addresses = |service: &Former| -> Vec<String> {
+        let spec = Service::of(&service.object).spec();
+        let ports = spec.ports().iter().map(|port| port.node_port()).chain([spec.health_check_node_port()]);
+        let ips = spec.cluster_ips().iter().filter(|ip| *ip != "None").map(str::to_owned);
+        ports.filter(|port| *port != 0).map(|port| port.to_string()).chain(ips).collect()
+    };
+    [one, other].iter().all(|former| name(&former.resource) == ("", "services"))
+        && list_addresses(one).iter().any(|address| list_addresses(other).contains(address))
 }
 
 /// Whether a controller makes it, although it has no owner.
@@ -95,7 +126,7 @@ pub(super) fn release_of<'a>(resource: &ApiResource, object: &'a Value) -> Optio
         .zip(metadata.annotation("meta.helm.sh/release-name"))
 }
 
-fn is_release_record(resource: &ApiResource, object: &Value) -> bool {
+pub(super) fn is_release_record(resource: &ApiResource, object: &Value) -> bool {
     name(resource) == ("", "secrets") && Secret::of(object).type_() == "helm.sh/release.v1"
 }
 
@@ -161,29 +192,79 @@ pub(super) fn is_in_force(resource: &ApiResource, object: &Value) -> bool {
 }
 
 /// Why objects like this one come back only if they are asked for by name.
-pub(super) fn why_not(Former { resource, object, .. }: &Former) -> Option<&'static str> {
+pub(super) fn why_not(Former { resource, object, would_run_again, .. }: &Former) -> Option<&'static str> {
     const MADE_ANEW: &str = "their controller makes new ones";
-    const FINISHED: &str = "they had finished, and would run again";
     let has_controller = meta::of(object).controller().is_some();
     match name(resource) {
         ("", "pods") | ("discovery.k8s.io", "endpointslices") if has_controller => Some(MADE_ANEW),
-        ("", "pods") => {
-            matches!(Pod::of(object).status().phase_enum(), PodPhase::Succeeded | PodPhase::Failed)
-                .then_some(FINISHED)
-        }
         _ if is_made_anew(resource, object) => Some(MADE_ANEW),
-        ("batch", "jobs") => {
-            let mut conditions = Job::of(object).status().conditions().iter();
-            conditions
-                .any(|it| {
-                    matches!(it.type_enum(), JobConditionType::Complete | JobConditionType::Failed)
-                        && it.status_enum() == ConditionStatus::True
-                })
-                .then_some(FINISHED)
-        }
+        // `undelete` restores a custom resource that had finished earlier, with the status that says so.
+        _ if *would_run_again || !is_custom(resource) && is_finished(resource, object) => Some(FINISHED),
         ("networking.k8s.io", "ipaddresses") => Some("the API server makes new ones"),
         ("scheduling.binnacle.dev", "decisions") => Some("the scheduler decides anew"),
         _ => None,
+    }
+}
+
+pub(super) fn can_finish(resource: &ApiResource) -> bool {
+    is_custom(resource) || matches!(name(resource), ("", "pods") | ("batch", "jobs"))
+}
+
+pub(super) fn is_finished(resource: &ApiResource, object: &Value) -> bool {
+    match name(resource) {
+        ("", "pods") => {
+            matches!(Pod::of(object).status().phase_enum(), PodPhase::Succeeded | PodPhase::Failed)
+        }
+        ("batch", "jobs") => Job::of(object).status().conditions().iter().any(|it| {
+            matches!(it.type_enum(), JobConditionType::Complete | JobConditionType::Failed)
+                && it.status_enum() == ConditionStatus::True
+        }),
+        // Custom resources have no standard for this. A phase would not do, because long-lived ones have phases too.
+        _ => {
+            is_custom(resource)
+                && ["completionTime", "completionTimestamp", "finishedAt"]
+                    .iter()
+                    .any(|field| object["status"][field].is_string())
+        }
+    }
+}
+
+/// Whether work that was unfinished has finished in one of these versions. A pod that its deletion stops has not.
+pub(super) fn has_finished_since<'a>(former: &Former, versions: impl IntoIterator<Item = &'a Value>) -> bool {
+    let resource = &former.resource;
+    !is_finished(resource, &former.object)
+        && versions.into_iter().any(|version| is_finished(resource, version) && !is_ending(resource, version))
+}
+
+/// Copies into an update what the cluster has allocated to the present object, because that cannot go back.
+pub(super) fn keep_allocations(resource: &ApiResource, update: &mut Value, present: &Value) {
+    let has_ip = |service: &Value| !matches!(Service::of(service).spec().cluster_ip(), "" | "None");
+    let fields: &[&str] = match name(resource) {
+        ("", "pods") => &["nodeName", "ephemeralContainers"],
+        ("", "services")
+            if has_ip(update)
+                && has_ip(present)
+                && update["spec"]["clusterIP"] != present["spec"]["clusterIP"] =>
+        {
+            &["clusterIP", "clusterIPs"]
+        }
+        ("", "persistentvolumeclaims") => &["volumeName", "storageClassName"],
+        ("", "persistentvolumes") if present["status"]["phase"] != "Available" => &["claimRef", "capacity"],
+        _ => return,
+    };
+    for field in fields.iter().filter(|field| !present["spec"][field].is_null()) {
+        update["spec"][field] = present["spec"][field].clone();
+    }
+
+    // An expansion can be taken back only until the volume has grown.
+    let size = &present["status"]["capacity"]["storage"];
+    if size.is_string() && *size == present["spec"]["resources"]["requests"]["storage"] {
+        update["spec"]["resources"] = present["spec"]["resources"].clone();
+    }
+    for (key, value) in meta::of(present).annotations() {
+        if BINDING_ANNOTATIONS.iter().any(|prefix| key.starts_with(prefix)) {
+            meta::of_mut(update).set_annotation(key, value);
+        }
     }
 }
 

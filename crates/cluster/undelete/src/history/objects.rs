@@ -96,6 +96,19 @@ impl Cluster {
         if resource.namespaced { api.namespace(namespace) } else { api }
     }
 
+    /// Returns false if the caller may not find out.
+    pub(super) async fn is_missing(
+        &self,
+        resource: &ApiResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<bool> {
+        match self.api(resource, namespace).get_opt(name).await {
+            Err(error) if error.is_forbidden() => Ok(false),
+            found => Ok(found?.is_none()),
+        }
+    }
+
     /// Takes what kubectl does: a plural, singular or short name or a kind, each with or without `.GROUP`.
     pub(super) async fn find(&self, word: &str) -> Result<&ApiResource> {
         let word = word.to_lowercase();

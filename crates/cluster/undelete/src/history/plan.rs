@@ -5,8 +5,9 @@
 //! Not here: the writes (revive.rs).
 
 mod owners;
+mod revert;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
@@ -17,7 +18,7 @@ use serde_json::Value;
 
 use super::objects::{Answer, Cluster};
 use super::scope::{Scope, Subject};
-use super::window::{Past, Query, Window, label, last_life};
+use super::window::{Past, Query, Window, label, last_life, reference};
 use super::{content, kinds, moment, say_limits};
 
 /// Changes of a named object among which its last deletion is looked for.
@@ -33,6 +34,7 @@ pub(super) enum Goal {
 }
 
 /// An object as it was.
+#[derive(Clone)]
 pub(super) struct Former {
     pub(super) resource: ApiResource,
     pub(super) object: Value,
@@ -42,29 +44,67 @@ pub(super) struct Former {
     pub(super) is_outdated: bool,
     /// Whether the user asked for it by its name.
     pub(super) is_named: bool,
+    /// Whether it is work that has finished, possibly after the moment.
+    pub(super) would_run_again: bool,
+    /// Whether it is a deleted Job of which some pods had succeeded.
+    has_completions: bool,
     /// The object that has its name now.
     pub(super) present: Option<Value>,
 }
 
-#[derive(Default)]
+/// A reason why an object cannot come back, or why a revert is unsafe.
+#[derive(Clone)]
+pub(super) struct Obstacle {
+    pub(super) text: String,
+    /// The references of the objects whose exclusion avoids it.
+    pub(super) causes: Vec<String>,
+}
+
+#[derive(Clone, Default)]
 pub(super) struct Plan {
     pub(super) objects: Vec<Former>,
     /// Whether objects that exist are changed.
     pub(super) overwrites: bool,
     /// The objects that were created after the moment, which `revert` deletes.
     pub(super) surplus: Vec<Former>,
+    /// Later objects that are deleted before the writes, because they could reject one or hold what it needs.
+    pub(super) blockers: Vec<Former>,
+    /// Later objects that stay, each with the reason.
+    pub(super) kept: Vec<(Former, String)>,
+    /// The revision that a revert returns to.
+    pub(super) revision: i64,
+    /// The references of the changed objects that were in the scope at the moment, with their dependents.
+    pub(super) members: BTreeSet<String>,
+    /// The UIDs of the changed objects that existed at the moment and had no controller.
+    pub(super) independent: BTreeSet<String>,
+    /// Why a revert must not run unattended.
+    pub(super) needs_consent: Option<String>,
     /// The present UID of each owner that exists, by its former UID.
     pub(super) living: BTreeMap<String, String>,
     /// Sentences about the plan, and about what it leaves out.
     pub(super) notes: Vec<String>,
-    /// Sentences about objects that cannot come back.
-    pub(super) failures: Vec<String>,
+    pub(super) obstacles: Vec<Obstacle>,
+}
+
+impl Obstacle {
+    pub(super) fn caused_by(former: &Former, why: &str) -> Obstacle {
+        Obstacle { text: format!("{}: {why}", former.label()), causes: vec![former.reference()] }
+    }
 }
 
 impl Former {
     fn new(resource: &ApiResource, object: &Value, before: Moment) -> Former {
         let (resource, object) = (resource.clone(), object.clone());
-        Former { resource, object, before, is_outdated: false, is_named: false, present: None }
+        Former {
+            resource,
+            object,
+            before,
+            is_outdated: false,
+            is_named: false,
+            would_run_again: false,
+            has_completions: false,
+            present: None,
+        }
     }
 
     pub(super) fn meta(&self) -> meta::Meta<'_> {
@@ -73,6 +113,40 @@ impl Former {
 
     pub(super) fn label(&self) -> String {
         label(&self.resource, self.meta().namespace(), self.meta().name())
+    }
+
+    pub(super) fn reference(&self) -> String {
+        reference(&self.resource, self.meta().namespace(), self.meta().name())
+    }
+
+    /// Whether it was deleted. Another object may have its name now.
+    fn is_deleted(&self) -> bool {
+        self.present.as_ref().is_none_or(|present| meta::of(present).uid() != self.meta().uid())
+    }
+
+    pub(super) fn is_used_by(&self, user: &Value) -> bool {
+        ["", meta::of(user).namespace()].contains(&self.meta().namespace())
+            && content::refers_to(&user["spec"], &self.resource.kind.to_lowercase(), self.meta().name())
+    }
+
+    /// Returns `present` with the former content. It keeps its identity, owners, finalizers, status and allocations.
+    pub(super) fn build_update(&self, present: &Value) -> Value {
+        let mut update = self.object.clone();
+        update["metadata"] = present["metadata"].clone();
+        // Without the status subresource, an update would write the old status.
+        if let Some(status) = present.get("status") {
+            update["status"] = status.clone();
+        }
+        for field in ["labels", "annotations"] {
+            meta::of_mut(&mut update).set(field, self.meta().field(field).cloned());
+        }
+        kinds::keep_allocations(&self.resource, &mut update, present);
+        update
+    }
+
+    /// Returns the fields of `present` that an update would change.
+    pub(super) fn find_updates(&self, present: &Value) -> Option<String> {
+        content::difference(&self.resource, &self.build_update(present), present)
     }
 
     /// The fields in which `present` is not as it was.
@@ -90,8 +164,20 @@ impl Plan {
         plan.leave_out_by_kind();
         plan.read_present(cluster).await?;
         plan.leave_out_by_owners(cluster).await?;
+        plan.check_partial_jobs();
         plan.sort();
         Ok(plan)
+    }
+
+    /// The objects that a revert creates or updates.
+    pub(super) fn writes(&self) -> impl Iterator<Item = &Former> {
+        self.objects
+            .iter()
+            .filter(|former| former.present.as_ref().is_none_or(|now| former.find_updates(now).is_some()))
+    }
+
+    pub(super) fn deletions(&self) -> impl Iterator<Item = &Former> {
+        self.blockers.iter().chain(&self.surplus)
     }
 
     pub(super) fn take_missing_definitions(&mut self) -> Vec<Former> {
@@ -134,38 +220,6 @@ impl Plan {
         Ok(plan)
     }
 
-    async fn of_revert(cluster: &Cluster, scope: &Scope, to: Moment) -> Result<Plan> {
-        let window = scope.read(cluster, Query::changes(to)).await?;
-        // Otherwise an object whose past is not known could be taken for a new one, and be deleted.
-        if !window.limits.is_empty() || window.since_revision == 0 {
-            say_limits(&window.limits);
-            bail!(
-                "nothing was changed, because the history does not show all that has happened since that moment"
-            );
-        }
-
-        let mut plan = Plan { overwrites: true, ..Plan::default() };
-        let after = Moment { revision: window.since_revision + 1, time_ms: 0 };
-        plan.add(scope, &window, |past| match (past.existed, past.former()) {
-            (Some(false), _) => None,
-            _ if kinds::is_machinery(&past.resource) && past.resource != scope.resource => None,
-            (_, Some(object)) if kinds::is_ending(&past.resource, object) => None,
-            (_, Some(object)) => Some(Ok(Former::new(&past.resource, object, after))),
-            (_, None) => Some(Err("what it was then cannot be read")),
-        });
-
-        for past in window
-            .objects
-            .iter()
-            .filter(|past| past.existed == Some(false) && scope.has(past) && past.is_of_users())
-        {
-            plan.surplus.extend(
-                past.changes[0].object.as_ref().map(|object| Former::new(&past.resource, object, after)),
-            );
-        }
-        Ok(plan)
-    }
-
     /// Adds the objects of the scope and all that went with them. `pick` returns `None` for one that does not count.
     fn add<'a>(
         &mut self,
@@ -190,11 +244,14 @@ impl Plan {
             match (pick(past), scope.has(past)) {
                 (Some(Ok(former)), true) => self.objects.push(former),
                 (Some(Ok(former)), false) => others.push(former),
-                (Some(Err(why)), true) => self.failures.push(format!("{}: FAILED: {why}", past.label())),
+                (Some(Err(why)), true) => self.obstacles.push(Obstacle {
+                    text: format!("{}: FAILED: {why}", past.label()),
+                    causes: vec![past.reference()],
+                }),
                 _ => {}
             }
         }
-        self.add_dependents(others);
+        self.add_dependents(scope, others);
     }
 
     /// Drops what a controller makes anew.
@@ -202,6 +259,16 @@ impl Plan {
         let mut counts = BTreeMap::<(String, &str), usize>::new();
         self.objects.retain(|former| {
             let Some(why) = kinds::why_not(former).filter(|_| !former.is_named) else { return true };
+            if self.overwrites
+                && why == kinds::FINISHED
+                && (former.is_deleted() || former.would_run_again)
+                && former.meta().controller().is_none()
+            {
+                self.notes.push(format!(
+                    "{}: left out, because it had finished, and would run again",
+                    former.label()
+                ));
+            }
             *counts.entry((former.resource.plural.clone(), why)).or_default() += 1;
             false
         });
@@ -215,18 +282,18 @@ impl Plan {
         self.notes.extend(counts.into_iter().map(sentence));
     }
 
-    async fn read_present(&mut self, cluster: &Cluster) -> Result<()> {
+    pub(super) async fn read_present(&mut self, cluster: &Cluster) -> Result<()> {
         let read = async |former: &mut Former| {
             let api = cluster.api(&former.resource, former.meta().namespace());
             former.present = match api.get_opt(former.meta().name()).await {
-                // The creation shows whether it exists.
-                Err(error) if error.is_forbidden() => None,
+                // A revert knows it from the history. Otherwise the creation shows whether it exists.
+                Err(error) if error.is_forbidden() => former.present.take(),
                 found => found.with_context(|| format!("cannot read {}", former.label()))?,
             };
             anyhow::Ok(())
         };
-        let outcomes: Vec<Result<()>> =
-            stream::iter(self.objects.iter_mut().map(read)).buffered(READS_AT_ONCE).collect().await;
+        let all = self.objects.iter_mut().chain(&mut self.blockers).chain(&mut self.surplus);
+        let outcomes: Vec<Result<()>> = stream::iter(all.map(read)).buffered(READS_AT_ONCE).collect().await;
         outcomes.into_iter().collect()
     }
 }
@@ -280,7 +347,9 @@ fn as_deleted(past: &Past, since_revision: i64, takes_later: bool) -> Option<Res
                 last.is_ok_and(|last| content::difference(&past.resource, former, last).is_some());
             let before =
                 if is_outdated { Moment { revision: since_revision + 1, time_ms: 0 } } else { began };
-            Some(Ok(Former { is_outdated, ..Former::new(&past.resource, former, before) }))
+            let former = Former::new(&past.resource, former, before);
+            let would_run_again = kinds::has_finished_since(&former, past.versions());
+            Some(Ok(Former { is_outdated, would_run_again, ..former }))
         }
         None if past.existed == Some(false) && !takes_later => None,
         None => Some(last.map(|last| Former::new(&past.resource, last, began))),

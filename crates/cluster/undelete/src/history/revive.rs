@@ -2,25 +2,43 @@
 //!
 //! Invariants: each step looks at the present, so a repeated run completes an interrupted one. An undelete changes what
 //! exists only if that has no content of its own, and the retained volume of a claim. No object refers to an owner
-//! before that one exists, so the garbage collector deletes none.
+//! before that one exists, so the garbage collector deletes none. A revert changes only objects that are still as its
+//! plan saw them, and stops at the first failure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::Duration;
 
 use apimachinery::meta;
+use apimachinery::status::Status;
 use apimachinery::views::View as _;
 use apimachinery::views::metav1::{ManagedFieldsEntry, ManagedFieldsOperationType};
 use http::Method;
-use kubeclient::{Api, DeleteOptions, Error, Patch};
+use kubeclient::{Api, Error, Patch};
 use serde_json::{Value, json};
 use terminal::{printable, say};
+use tokio::time::Instant;
 
 use super::objects::{Cluster, PATIENCE, POLL_PAUSE, collection, escaped};
 use super::plan::{Former, Plan};
-use super::{content, kinds, say_limits};
+use super::{content, kinds};
 
 /// Of an update, while controllers write the status.
 const ATTEMPTS_MAX: usize = 5;
+/// Quotas and admission take a moment to see earlier writes, so a revert repeats rejected ones this often in total.
+const RETRIES_MAX: usize = 40;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const CHANGED_MEANWHILE: &str = "another client has changed it since the revert was planned";
+pub(super) const DELETED: &str = "deleted, because it was created later";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    Write,
+    DryRun,
+    /// A silent dry run that sends every request, even one that needs an earlier write.
+    Check,
+    /// Writes silently, and continues after a failure in order to find the others.
+    Rehearse,
+}
 
 #[derive(Default)]
 pub(super) struct Tally {
@@ -30,12 +48,19 @@ pub(super) struct Tally {
     pub(super) differing: usize,
     /// The object that the user has named, if it was there already.
     pub(super) existing: Option<String>,
+    /// The error of each failed object, by its former UID.
+    pub(super) errors: BTreeMap<String, String>,
+    /// What a silent run would have printed, without the errors.
+    pub(super) lines: Vec<String>,
+    /// What the user must know about single objects, such as a missing volume.
+    pub(super) remarks: Vec<String>,
 }
 
 struct Reviver<'a> {
     cluster: &'a Cluster,
     tally: &'a mut Tally,
-    is_dry_run: bool,
+    mode: Mode,
+    retries_left: usize,
     overwrites: bool,
     /// The present UIDs by the former ones.
     uids: BTreeMap<String, String>,
@@ -51,43 +76,83 @@ struct Written {
     notes: Vec<String>,
 }
 
-pub(super) async fn run(cluster: &Cluster, plan: Plan, is_dry_run: bool, tally: &mut Tally) {
-    let Plan { objects, overwrites, surplus, living, notes, failures } = plan;
-    say_limits(&notes);
-    say_limits(&failures);
-    tally.failed += failures.len();
-
+pub(super) async fn run(cluster: &Cluster, plan: &Plan, mode: Mode, tally: &mut Tally) {
     let mut reviver = Reviver {
         cluster,
         tally,
-        is_dry_run,
-        overwrites,
-        uids: living,
+        mode,
+        retries_left: if plan.overwrites && mode != Mode::Check { RETRIES_MAX } else { 0 },
+        overwrites: plan.overwrites,
+        uids: plan.living.clone(),
         imagined_namespaces: BTreeSet::new(),
     };
-    // First, because they may hold a quota or a port that the others need.
-    for new in &surplus {
-        reviver.remove(new).await;
+    for (later, why) in &plan.kept {
+        reviver.tell(later, &format!("was created later, and stays, because {why}"));
+        reviver.tally.differing += 1;
     }
-    reviver.write_all(&objects).await;
+
+    // Only webhooks come after the deletions, which they could reject while their servers are starting.
+    let first_webhook =
+        plan.objects.iter().position(|former| kinds::stage(&former.resource) == kinds::Stage::Webhooks);
+    let (objects, webhooks) = plan.objects.split_at(first_webhook.unwrap_or(plan.objects.len()));
+    let awaits_owner = |(former, _): &(&Former, Written)| {
+        former.meta().owner_references().any(|owner| webhooks.iter().any(|it| it.meta().uid() == owner.uid))
+    };
+
+    reviver.remove_all(&plan.blockers).await;
+    let (mut waiting, ready): (Vec<_>, Vec<_>) =
+        reviver.write_all(objects).await.into_iter().partition(awaits_owner);
+    reviver.complete_all(ready).await;
+    reviver.remove_all(&plan.surplus).await;
+    waiting.extend(reviver.write_all(webhooks).await);
+    reviver.complete_all(waiting).await;
 }
 
 pub(super) async fn create_all(cluster: &Cluster, objects: &[Former], tally: &mut Tally) {
-    let (uids, imagined_namespaces) = Default::default();
-    Reviver { cluster, tally, is_dry_run: false, overwrites: false, uids, imagined_namespaces }
-        .write_all(objects)
-        .await;
-}
-
-fn tell(former: &Former, what: &str) {
-    say(&printable(&format!("{}: {what}", former.label())));
+    run(cluster, &Plan { objects: objects.to_vec(), ..Plan::default() }, Mode::Write, tally).await;
 }
 
 impl Reviver<'_> {
-    async fn write_all(&mut self, objects: &[Former]) {
+    fn is_dry_run(&self) -> bool {
+        matches!(self.mode, Mode::DryRun | Mode::Check)
+    }
+
+    fn is_silent(&self) -> bool {
+        matches!(self.mode, Mode::Check | Mode::Rehearse)
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.overwrites && self.mode == Mode::Write && self.tally.failed > 0
+    }
+
+    fn tell(&mut self, former: &Former, what: &str) {
+        let line = format!("{}: {what}", former.label());
+        if self.is_silent() { self.tally.lines.push(line) } else { say(&printable(&line)) }
+    }
+
+    /// Returns whether to repeat a request that had this outcome.
+    async fn wait_for_retry<T>(&mut self, outcome: &anyhow::Result<T>) -> bool {
+        let rejection = outcome.as_ref().err().and_then(|error| error.downcast_ref::<Error>()?.status());
+        if rejection.is_none() || self.retries_left == 0 {
+            return false;
+        }
+        self.retries_left -= 1;
+        tokio::time::sleep(RETRY_PAUSE).await;
+        true
+    }
+
+    /// Returns the objects that `complete_all` has to look at.
+    async fn write_all<'p>(&mut self, objects: &'p [Former]) -> Vec<(&'p Former, Written)> {
         let mut equal = Vec::new();
         for former in objects {
-            match self.write(former).await {
+            if self.has_stopped() {
+                break;
+            }
+            let mut outcome = self.write(former).await;
+            while self.wait_for_retry(&outcome).await {
+                outcome = self.write(former).await;
+            }
+            match outcome {
                 Ok(written) => {
                     self.uids
                         .insert(former.meta().uid().to_owned(), meta::of(&written.object).uid().to_owned());
@@ -95,14 +160,23 @@ impl Reviver<'_> {
                         equal.push((former, written));
                     }
                 }
-                Err(why) => self.fail(former, &why.to_string()),
+                Err(why) => {
+                    if self.mode == Mode::Check {
+                        // It may only need an earlier write, so its dependents are not reported as orphans.
+                        self.uids.insert(former.meta().uid().to_owned(), former.meta().uid().to_owned());
+                    }
+                    self.fail(former, &why.to_string());
+                }
             }
         }
+        equal
+    }
 
+    async fn complete_all(&mut self, equal: Vec<(&Former, Written)>) {
         for (former, written) in equal {
             match self.complete(former, &written).await {
                 Ok(true) if !written.is_new => {
-                    tell(former, "completed with its owners, field managers or status");
+                    self.tell(former, "completed with its owners, field managers or status");
                     self.tally.done += 1;
                 }
                 Ok(_) => {}
@@ -118,7 +192,10 @@ impl Reviver<'_> {
     }
 
     fn fail(&mut self, former: &Former, why: &str) {
-        tell(former, &format!("FAILED: {why}"));
+        if !self.is_silent() {
+            self.tell(former, &format!("FAILED: {why}"));
+        }
+        self.tally.errors.insert(former.meta().uid().to_owned(), why.to_owned());
         self.tally.failed += 1;
     }
 
@@ -133,13 +210,14 @@ impl Reviver<'_> {
 
         let mut parts = written.notes.clone();
         parts.extend(difference.as_ref().map(|paths| format!("it differs in {paths}")));
+        self.tally.remarks.extend(parts.iter().map(|part| format!("{}: {part}", former.label())));
         if written.is_new {
             parts.insert(0, format!("as before {}", former.before));
         } else if !self.overwrites {
             parts.insert(0, "left as it is, because it exists".to_owned());
         }
         if !parts.is_empty() {
-            tell(former, &parts.join("; "));
+            self.tell(former, &parts.join("; "));
         }
         written.is_new || difference.is_none()
     }
@@ -158,8 +236,9 @@ impl Reviver<'_> {
             "it is still being deleted; repeat the command when it is gone"
         );
 
-        let may_change = self.overwrites || kinds::is_placeholder(&former.resource, &present);
-        if may_change && former.difference(&present).is_some() {
+        let is_placeholder = kinds::is_placeholder(&former.resource, &present);
+        if (self.overwrites || is_placeholder) && former.find_updates(&present).is_some() {
+            anyhow::ensure!(former.present.is_some() || is_placeholder, CHANGED_MEANWHILE);
             return Ok(Written {
                 object: self.overwrite(former, present).await?,
                 is_new: true,
@@ -191,7 +270,7 @@ impl Reviver<'_> {
         }
 
         let object = created?;
-        if self.is_dry_run && kinds::is_namespace(&former.resource) {
+        if self.mode == Mode::DryRun && kinds::is_namespace(&former.resource) {
             self.imagined_namespaces.insert(former.meta().name().to_owned());
         }
         Ok(Written { object, is_new: true, notes })
@@ -200,7 +279,7 @@ impl Reviver<'_> {
     /// Waits until a quota is in force, and gives a claim its volume.
     async fn settle(&self, former: &Former, mut written: Written) -> anyhow::Result<Written> {
         let deadline = Instant::now() + PATIENCE;
-        while !self.is_dry_run && !kinds::is_in_force(&former.resource, &written.object) {
+        while !self.is_dry_run() && !kinds::is_in_force(&former.resource, &written.object) {
             if Instant::now() >= deadline {
                 written.notes.push("no controller has counted its usage, so it does not hold yet".to_owned());
                 break;
@@ -211,34 +290,38 @@ impl Reviver<'_> {
 
         if written.is_new || !self.overwrites {
             written.notes.extend(
-                kinds::reattach(&self.cluster.client, former, &written.object, self.is_dry_run).await,
+                kinds::reattach(&self.cluster.client, former, &written.object, self.is_dry_run()).await,
             );
         }
         Ok(written)
     }
 
-    /// The object keeps its identity, owners and finalizers.
-    async fn overwrite(&self, former: &Former, mut present: Value) -> Result<Value, Error> {
-        let name = former.meta().name();
-        let path = self.path(format!(
-            "{}/{}",
-            collection(&former.resource, former.meta().namespace()),
-            escaped(name)
-        ));
+    async fn overwrite(&self, former: &Former, present: Value) -> anyhow::Result<Value> {
+        self.send_if_unchanged(Method::PUT, former, present, |now| former.build_update(now)).await
+    }
 
-        let mut attempts = 1..ATTEMPTS_MAX;
+    /// Sends a request with the object's resource version, and repeats it if only the status has changed.
+    async fn send_if_unchanged(
+        &self,
+        method: Method,
+        former: &Former,
+        mut present: Value,
+        build_body: impl Fn(&Value) -> Value,
+    ) -> anyhow::Result<Value> {
+        let (path, mut attempts) = (self.object_path(former), 1..ATTEMPTS_MAX);
         loop {
-            let mut object = former.object.clone();
-            object["metadata"] = present["metadata"].take();
-            for field in ["labels", "annotations"] {
-                meta::of_mut(&mut object).set(field, former.meta().field(field).cloned());
-            }
-
-            match self.cluster.client.request(Method::PUT, &path, Some(&object)).await {
+            match self.cluster.client.request(method.clone(), &path, Some(&build_body(&present))).await {
                 Err(error) if error.is_conflict() && attempts.next().is_some() => {
-                    present = self.api(former).get(name).await?
+                    let now = self.api(former).get(former.meta().name()).await?;
+                    // Controllers react to earlier writes: an HPA may have restored the replicas already.
+                    let is_expected = !self.overwrites
+                        || self.mode == Mode::Rehearse
+                        || content::is_unchanged(&former.resource, &present, &now)
+                        || method == Method::PUT && former.find_updates(&now).is_none();
+                    anyhow::ensure!(is_expected, CHANGED_MEANWHILE);
+                    present = now;
                 }
-                written => return written,
+                answer => return Ok(answer?),
             }
         }
     }
@@ -256,7 +339,7 @@ impl Reviver<'_> {
                     _ = meta::of_mut(&mut patch).add_owner_reference(meta::OwnerReference { uid, ..owner })
                 }
                 None => {
-                    tell(
+                    self.tell(
                         former,
                         &format!("without its owner, the {} {}, which is gone", owner.kind, owner.name),
                     );
@@ -271,7 +354,10 @@ impl Reviver<'_> {
         let needs_status = kinds::is_custom(&former.resource)
             && present["status"].is_null()
             && former.object["status"].is_object();
-        if self.is_dry_run {
+        if self.mode == Mode::Check && needs_patch && !self.may_patch(former).await? {
+            return Err(Error::Status(Status::bad_request("you need permission to patch it")));
+        }
+        if self.is_dry_run() {
             return Ok(needs_patch || needs_status);
         }
 
@@ -285,8 +371,18 @@ impl Reviver<'_> {
         Ok(needs_patch || needs_status)
     }
 
+    /// A dry run cannot patch an object that it has not created, so this asks the authorizer.
+    async fn may_patch(&self, former: &Former) -> Result<bool, Error> {
+        let (group, plural) = kinds::name(&former.resource);
+        let attributes = json!({"verb": "patch", "group": group, "resource": plural,
+            "namespace": former.meta().namespace(), "name": former.meta().name()});
+        let reviews = self.cluster.client.api("authorization.k8s.io", "v1", "selfsubjectaccessreviews");
+        let review = reviews.create(&json!({"spec": {"resourceAttributes": attributes}})).await?;
+        Ok(review["status"]["allowed"] == true)
+    }
+
     /// An operator may keep there what it cannot find again. If it has written one meanwhile, that stays.
-    async fn restore_status(&self, former: &Former, present: &Value) -> Result<(), Error> {
+    async fn restore_status(&mut self, former: &Former, present: &Value) -> Result<(), Error> {
         let mut object = present.clone();
         object["status"] = former.object["status"].clone();
         if let Some(status) = object["status"].as_object_mut() {
@@ -297,33 +393,49 @@ impl Reviver<'_> {
         match self.api(former).update_status(&object).await {
             Err(error) if error.is_conflict() => Ok(()),
             Err(error) if error.is_forbidden() => {
-                tell(former, "without its status, which you may not write");
+                self.tell(former, "without its status, which you may not write");
                 Ok(())
             }
             written => written.map(drop),
         }
     }
 
-    async fn remove(&mut self, new: &Former) {
-        if kinds::holds_data(&new.resource) {
-            tell(new, "was created later, and stays, because it may hold data");
-            self.tally.differing += 1;
-            return;
-        }
-
-        let options = DeleteOptions { uid: new.meta().uid().to_owned(), ..DeleteOptions::background() };
-        let deleted = if self.is_dry_run {
-            Ok(Value::Null)
-        } else {
-            self.api(new).delete(new.meta().name(), &options).await
-        };
-        match deleted {
-            Err(error) if !error.is_not_found() => self.fail(new, &error.to_string()),
-            _ => {
-                tell(new, "deleted, because it was created later");
-                self.tally.done += 1;
+    async fn remove_all(&mut self, objects: &[Former]) {
+        for later in objects {
+            if self.has_stopped() {
+                break;
+            }
+            let mut outcome = self.remove(later).await;
+            while self.wait_for_retry(&outcome).await {
+                outcome = self.remove(later).await;
+            }
+            match outcome {
+                Ok(()) => {
+                    self.tell(later, DELETED);
+                    self.tally.done += 1;
+                }
+                Err(error) => self.fail(later, &error.to_string()),
             }
         }
+    }
+
+    async fn remove(&self, later: &Former) -> anyhow::Result<()> {
+        let Some(present) = later.present.clone() else { return Ok(()) };
+        // The server ignores the query of a deletion that has a body.
+        let dry_run = Vec::from_iter(self.is_dry_run().then_some("All"));
+        let build_options = |now: &Value| {
+            json!({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background", "dryRun": dry_run,
+                "preconditions": {"uid": meta::of(now).uid(), "resourceVersion": meta::of(now).resource_version()}})
+        };
+        match self.send_if_unchanged(Method::DELETE, later, present, build_options).await {
+            Err(error) if error.downcast_ref().is_some_and(Error::is_not_found) => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+
+    fn object_path(&self, former: &Former) -> String {
+        let collection = collection(&former.resource, former.meta().namespace());
+        self.path(format!("{collection}/{}", escaped(former.meta().name())))
     }
 
     fn api(&self, former: &Former) -> Api {
@@ -331,7 +443,7 @@ impl Reviver<'_> {
     }
 
     fn path(&self, path: String) -> String {
-        if self.is_dry_run { path + "?dryRun=All" } else { path }
+        if self.is_dry_run() { path + "?dryRun=All" } else { path }
     }
 }
 

@@ -1,8 +1,12 @@
 //! The objects that a command is about. Their dependents are added later (plan.rs).
 
-use anyhow::{Context as _, Result, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::meta;
 use apimachinery::selector::LabelSelector;
-use kubeclient::ApiResource;
+use kubeclient::{ApiResource, ListOptions};
+use serde_json::Value;
 
 use super::kinds;
 use super::objects::Cluster;
@@ -29,6 +33,10 @@ pub(super) struct Scope {
     /// Empty for the whole cluster.
     pub(super) namespace: String,
     pub(super) subject: Subject,
+    /// The references of the objects that `--exclude` names.
+    pub(super) excluded: BTreeSet<String>,
+    /// Those of them that do not exist now.
+    pub(super) excluded_missing: Vec<String>,
 }
 
 pub(super) enum Subject {
@@ -69,7 +77,72 @@ impl Scope {
                 }
             }
         };
-        Ok(Scope { resource: found.clone(), namespace, subject })
+        Ok(Scope {
+            resource: found.clone(),
+            namespace,
+            subject,
+            excluded: BTreeSet::new(),
+            excluded_missing: Vec::new(),
+        })
+    }
+
+    /// Takes the values of `--exclude`.
+    pub(super) async fn exclude(&mut self, cluster: &Cluster, values: &[String]) -> Result<()> {
+        let default = match &self.subject {
+            Subject::Named(name) if kinds::is_namespace(&self.resource) => name,
+            _ => &cluster.namespace,
+        };
+        for value in values {
+            let (kind, namespace, name) = match value.split('/').collect::<Vec<_>>()[..] {
+                [kind, name] if !name.is_empty() => (kind, default.as_str(), name),
+                [kind, namespace, name] if !name.is_empty() && !namespace.is_empty() => {
+                    (kind, namespace, name)
+                }
+                _ => bail!("--exclude takes KIND/NAME or KIND/NAMESPACE/NAME, not {value:?}"),
+            };
+            let resource = cluster.find(kind).await.context("--exclude")?;
+            let reference =
+                window::reference(resource, if resource.namespaced { namespace } else { "" }, name);
+            if cluster.is_missing(resource, namespace, name).await? {
+                self.excluded_missing.push(reference.clone());
+            }
+            self.excluded.insert(reference);
+        }
+        Ok(())
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match &self.subject {
+            Subject::Named(name) => window::label(&self.resource, &self.namespace, name),
+            Subject::Release(name) => format!("the Helm release {}/{name}", self.namespace),
+            Subject::Selected { .. } => format!("namespace {}", self.namespace),
+        }
+    }
+
+    /// Fails if the name is unknown. The caller has found no change in the scope.
+    pub(super) async fn check_exists(&self, cluster: &Cluster) -> Result<()> {
+        let is_missing = match &self.subject {
+            Subject::Named(name) => cluster.is_missing(&self.resource, &self.namespace, name).await?,
+            Subject::Release(name) => {
+                let options = ListOptions {
+                    label_selector: format!("owner=helm,name={name}"),
+                    ..ListOptions::default()
+                };
+                cluster
+                    .api(&self.resource, &self.namespace)
+                    .metadata_only()
+                    .list(&options)
+                    .await?
+                    .items
+                    .is_empty()
+            }
+            Subject::Selected { .. } => {
+                !self.namespace.is_empty()
+                    && cluster.is_missing(cluster.find("namespaces").await?, "", &self.namespace).await?
+            }
+        };
+        ensure!(!is_missing, "{} does not exist, and did not exist at that time", self.describe());
+        Ok(())
     }
 
     /// Reads all kinds, in each place where the scope may have objects or dependents.
@@ -100,25 +173,31 @@ impl Scope {
     }
 
     pub(super) fn has(&self, past: &Past) -> bool {
-        let is_own_kind = kinds::name(&past.resource) == kinds::name(&self.resource);
+        let matches = |object| self.matches(&past.resource, &past.namespace, &past.name, object);
+        // One whose versions are all lost is named, unless labels decide.
+        if past.versions().next().is_none() { matches(&Value::Null) } else { past.versions().any(matches) }
+    }
+
+    pub(super) fn contains(&self, resource: &ApiResource, object: &Value) -> bool {
+        self.matches(resource, meta::of(object).namespace(), meta::of(object).name(), object)
+    }
+
+    pub(super) fn covers_namespace(&self, namespace: &str) -> bool {
+        self.namespace.is_empty() || self.namespace == namespace
+    }
+
+    fn matches(&self, resource: &ApiResource, namespace: &str, name: &str, object: &Value) -> bool {
+        let is_own_kind = kinds::name(resource) == kinds::name(&self.resource);
         match &self.subject {
-            Subject::Named(name) => {
-                is_own_kind && past.name == *name
-                    || kinds::container_of(&self.resource, &past.resource, &past.namespace).as_ref()
-                        == Some(name)
+            Subject::Release(own) => kinds::release_of(resource, object) == Some((&self.namespace, own)),
+            _ if !self.covers_namespace(namespace) => false,
+            Subject::Named(own) => {
+                is_own_kind && name == own
+                    || kinds::container_of(&self.resource, resource, namespace).as_ref() == Some(own)
             }
-            Subject::Release(name) => past
-                .versions()
-                .any(|object| kinds::release_of(&past.resource, object) == Some((&self.namespace, name))),
             Subject::Selected { prefix, labels, has_all_kinds } => {
-                let is_of_kind =
-                    if *has_all_kinds { !kinds::is_machinery(&past.resource) } else { is_own_kind };
-                // One whose versions are all lost is named, unless labels decide.
-                let has_labels = match past.versions().next() {
-                    Some(_) => past.versions().any(|object| labels.matches_object(object)),
-                    None => labels.matches_object(&serde_json::Value::Null),
-                };
-                is_of_kind && past.name.starts_with(prefix) && has_labels
+                let is_of_kind = if *has_all_kinds { !kinds::is_machinery(resource) } else { is_own_kind };
+                is_of_kind && name.starts_with(prefix) && labels.matches_object(object)
             }
         }
     }

@@ -152,6 +152,10 @@ impl Past {
             })
     }
 
+    pub(super) fn reference(&self) -> String {
+        reference(&self.resource, &self.namespace, &self.name)
+    }
+
     pub(super) fn label(&self) -> String {
         label(&self.resource, &self.namespace, &self.name)
     }
@@ -186,4 +190,13 @@ pub(super) fn last_life<'a>(
 pub(super) fn label(resource: &ApiResource, namespace: &str, name: &str) -> String {
     let kind = resource.kind.to_lowercase();
     if namespace.is_empty() { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") }
+}
+
+/// Identifies an object as `--exclude` takes it. Unlike a label, it tells kinds of different groups apart.
+pub(super) fn reference(resource: &ApiResource, namespace: &str, name: &str) -> String {
+    let mut kind = resource.kind.to_lowercase();
+    if kinds::is_custom(resource) {
+        kind = format!("{kind}.{}", resource.group);
+    }
+    if namespace.is_empty() { format!("{kind}/{name}") } else { format!("{kind}/{namespace}/{name}") }
 }

@@ -8,10 +8,14 @@ use apimachinery::meta;
 use super::{Former, Plan};
 use crate::history::kinds::{self, Stage};
 use crate::history::objects::Cluster;
+use crate::history::scope::{Scope, Subject};
 
 impl Plan {
     /// Adds the candidates that an object of the plan has owned or contained, and so on.
-    pub(super) fn add_dependents(&mut self, candidates: Vec<Former>) {
+    ///
+    /// A revert takes fewer, because its plan also has objects that were merely edited: a new annotation on a CRD
+    /// must not bring in every tenant's custom resources.
+    pub(super) fn add_dependents(&mut self, scope: &Scope, candidates: Vec<Former>) {
         // By the UID of an owner, and by the name of a namespace or a definition.
         let mut by_owner: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (place, candidate) in candidates.iter().enumerate() {
@@ -29,7 +33,13 @@ impl Plan {
         let mut next = 0;
         while let Some(owner) = self.objects.get(next) {
             let mut places = by_owner.remove(owner.meta().uid()).unwrap_or_default();
-            if !kinds::is_custom(&owner.resource) {
+            if self.overwrites && !matches!(scope.subject, Subject::Named(_)) {
+                let follows =
+                    |it: &Former| it.meta().controller().is_some() || owner.is_deleted() && it.is_deleted();
+                places.retain(|place| candidates[*place].as_ref().is_some_and(follows));
+            }
+            let has_contents = !self.overwrites || owner.is_deleted() && owner.resource == scope.resource;
+            if has_contents && !kinds::is_custom(&owner.resource) {
                 let container = format!("{}/{}", owner.resource.plural, owner.meta().name());
                 places.extend(by_owner.remove(&container).unwrap_or_default());
             }
@@ -44,7 +54,13 @@ impl Plan {
         if self.overwrites {
             let living = &self.living;
             self.objects.retain(|former| {
-                former.meta().controller().is_none_or(|owner| !living.contains_key(owner.uid))
+                // An interrupted run has created it, but has not given it its owners.
+                let is_incomplete = former.is_deleted()
+                    && former.present.as_ref().is_some_and(|now| {
+                        meta::of(now).owner_references().next().is_none() && former.difference(now).is_none()
+                    });
+                is_incomplete
+                    || former.meta().controller().is_none_or(|owner| !living.contains_key(owner.uid))
             });
         }
 
