@@ -1,31 +1,37 @@
 """A `binnacle up`, and all that its users can see of their objects."""
 
 import base64
+import http.client
 import json
 import os
 import ssl
 import subprocess
 import time
-import urllib.error
-import urllib.request
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from seeds import must, until
+from seeds import must, require, until
 
 Json = dict[str, Any]
 COLLECTIONS = {
-    "api/v1": "namespaces configmaps secrets serviceaccounts services pods limitranges resourcequotas",
+    "api/v1": "namespaces configmaps secrets serviceaccounts services pods limitranges resourcequotas "
+    "persistentvolumeclaims persistentvolumes podtemplates",
     "apis/apps/v1": "deployments replicasets statefulsets daemonsets",
     "apis/autoscaling/v2": "horizontalpodautoscalers",
-    "apis/batch/v1": "cronjobs",
+    "apis/batch/v1": "cronjobs jobs",
     "apis/policy/v1": "poddisruptionbudgets",
     "apis/networking.k8s.io/v1": "networkpolicies ingresses",
     "apis/rbac.authorization.k8s.io/v1": "roles rolebindings clusterroles",
     "apis/apiextensions.k8s.io/v1": "customresourcedefinitions",
-    "apis/example.com/v1": "widgets",
+    "apis/example.com/v1": "widgets databases",
 }
+
+
+def kubectl(line: str, *more: str, objects: list[Json] | None = None) -> str:
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    return must("kubectl", *line.split(), *more, stdin=listed)
 
 
 class Cluster:
@@ -42,6 +48,7 @@ class Cluster:
         self.url = server["server"]
         self.tls = ssl.create_default_context(cadata=base64.b64decode(server["certificate-authority-data"]).decode())
         self.tls.load_cert_chain("admin.pem")
+        self.connection = http.client.HTTPSConnection(self.url.removeprefix("https://"), context=self.tls)
 
     def start(self) -> None:
         with open("up.log", "w") as log:
@@ -49,19 +56,23 @@ class Cluster:
         until("the start", lambda: "Ctrl-C" in Path("up.log").read_text())
 
     def restart(self) -> None:
+        self.connection.close()
         self.process.terminate()
         self.process.wait()
         self.start()
 
     def get(self, path: str) -> Json:
         try:
-            with urllib.request.urlopen(f"{self.url}/{path}", context=self.tls) as answer:
-                found: Json = json.load(answer)
-                return found
-        except urllib.error.HTTPError as error:
-            if error.code != 404:
-                raise
-            return {}
+            self.connection.request("GET", f"/{path}")
+            answer = self.connection.getresponse()
+        except OSError:
+            # The server closes a connection that has been idle for long.
+            self.connection.close()
+            self.connection.request("GET", f"/{path}")
+            answer = self.connection.getresponse()
+        body = answer.read()
+        require(answer.status in (200, 404), f"GET {path}: {answer.status}")
+        return dict(json.loads(body)) if answer.status == 200 else {}
 
     def objects(self) -> dict[str, Json]:
         """By their labels in the output of `undelete`."""
@@ -85,6 +96,8 @@ class Cluster:
             owners = [
                 (owner["kind"], owner["name"], owner["uid"] in uids) for owner in metadata.get("ownerReferences", [])
             ]
+            if label.startswith("pod ") and owners and owners[0][0] == "Job":
+                continue
             if label.startswith("pod ") and owners:
                 pods[f"pods {metadata['namespace']} {owners} {item['spec']['containers'][0]['resources']}"] += 1
                 continue
@@ -92,6 +105,8 @@ class Cluster:
             if not label.startswith("widget "):
                 item.pop("status", None)
             item.get("spec", {}).pop("nodeName", None)
+            for field in ("uid", "resourceVersion"):
+                item.get("spec", {}).get("claimRef", {}).pop(field, None)
             annotations = {
                 key: text for key, text in metadata.get("annotations", {}).items() if "deprecated" not in key
             }
@@ -103,6 +118,28 @@ class Cluster:
                 [item, metadata.get("labels"), annotations, owners, appliers, is_ending], sort_keys=True
             )
         return state | {label: str(count) for label, count in pods.items()}
+
+    def guard_data(self, finished_jobs: set[str]) -> Callable[[], None]:
+        """Returns a check that the present claims and volumes still exist, and that these Jobs were not recreated."""
+
+        def read_uids() -> dict[str, str]:
+            return {
+                label: item["metadata"]["uid"]
+                for label, item in self.objects().items()
+                # An ephemeral volume is meant to go with its pod.
+                if "deletionTimestamp" not in item["metadata"]
+                and not item.get("spec", {}).get("claimRef", item["metadata"])["name"].endswith("-scratch")
+            }
+
+        def check() -> None:
+            now = read_uids()
+            lost = [label for label in then if label.startswith("persistentvolume") and then[label] != now.get(label)]
+            require(not lost, f"volumes were lost: {lost}")
+            repeated = [label for label in finished_jobs if label in now and now[label] != then.get(label)]
+            require(not repeated, f"finished work ran again: {repeated}")
+
+        then = read_uids()
+        return check
 
     def state_at_rest(self) -> dict[str, str]:
         state = self.state()

@@ -21,7 +21,7 @@ DEFINITION: Json = {
 
 def limits(draw: random.Random, namespace: str) -> list[Json]:
     ranges = {"limits": [{"type": "Container", "default": {"memory": "64Mi"}}]}
-    both = [("LimitRange", ranges), ("ResourceQuota", {"hard": {"pods": "40", "services": "9"}})]
+    both = [("LimitRange", ranges), ("ResourceQuota", {"hard": {"pods": "60", "services": "12"}})]
     metadata = {"name": "limits", "namespace": namespace}
     return [
         {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}

@@ -1,28 +1,25 @@
 #!/usr/bin/env python3
-"""Fills namespaces by a seed, deletes in one of the ways that people do, and brings it back. Needs kubectl and helm.
+"""Fills a cluster by a seed, reverts an incident, then deletes in one of the ways that people do and undeletes.
 
-The law: the state at rest equals that before, but for the objects that the output names as different.
+Needs kubectl and helm. README.md lists the invariants.
 """
 
 import json
 import random
 import re
 import subprocess
-import time
 from collections import Counter
 from datetime import UTC, datetime
 from pathlib import Path
 
+import charts
 import manifests
-from cluster import Cluster, Json
+import reverts
+from cluster import Cluster, Json, kubectl
+from incidents import INCIDENTS, Incident
 from seeds import main, must, require, run, until
 
 KINDS = "all,configmaps,secrets,serviceaccounts,roles,rolebindings,networkpolicies,poddisruptionbudgets,widgets"
-
-
-def kubectl(line: str, *more: str, objects: list[Json] | None = None) -> str:
-    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-    return must("kubectl", *line.split(), *more, stdin=listed)
 
 
 class Run:
@@ -33,8 +30,9 @@ class Run:
         self.files: list[Json] = []
 
     def fill(self) -> None:
-        kubectl("create -f -", objects=[manifests.DEFINITION])
-        kubectl("wait --for=condition=Established crd/widgets.example.com")
+        kubectl("create -f -", objects=[manifests.DEFINITION, *charts.STORAGE_CLASSES])
+        charts.install_operator(1)
+        kubectl("wait --for=condition=Established crd --all")
         for namespace in ("bank", "shop"):
             self.files = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
             self.files += manifests.limits(self.random, namespace)
@@ -46,14 +44,20 @@ class Run:
                 kubectl(self.random.choice(["create -f -", "apply -f -", "apply --server-side -f -"]), objects=objects)
                 self.files += objects
 
+            objects = charts.draw_stateful(self.random, namespace, "logs", "Delete")
+            objects += charts.draw_stateful(self.random, namespace, "db", "Retain")
+            kubectl("create -f -", objects=[*objects, charts.build_job(namespace, "migrate")])
+            self.files += objects
+            charts.create_database(self.random, namespace, "orders")
+        reverts.create_tenant()
+        kubectl("wait jobs --all -A --for condition=Complete --timeout 90s")
+
         for label, item in self.cluster.objects().items():
             if label.startswith("widget "):
                 self.operate(item)
         if self.random.random() < 0.5:
             kubectl("-n shop set image deployment/web app=registry.example/app:2")
             kubectl("-n shop patch serviceaccount default -p", '{"imagePullSecrets": [{"name": "registry"}]}')
-        kubectl("-n shop create configmap given-up")
-        kubectl("-n shop delete configmap given-up")
 
     def operate(self, widget: Json) -> None:
         """As an operator: a status, and a dependent."""
@@ -100,29 +104,18 @@ class Run:
         return f"undelete all -n shop --since {since}"
 
     def definition(self) -> str:
-        kubectl("delete crd widgets.example.com")
-        return "undelete crd widgets.example.com"
+        name = self.random.choice(["widgets", "databases"]) + ".example.com"
+        kubectl(f"delete crd {name}")
+        return f"undelete crd {name}"
 
     def release(self) -> str:
         must("helm", "uninstall", "site", "-n", "shop", *self.random.choice([[], ["--keep-history"], ["--wait"]]))
         return "undelete helm-release site -n shop"
 
-    def bad_day(self) -> str:
-        to = datetime.now(UTC).isoformat()
-        time.sleep(0.3)
-        kubectl("-n shop scale deployment web --replicas 5")
-        kubectl("-n shop label configmaps,secrets,services -l app=web touched=yes")
-        kubectl("-n shop create configmap later")
-        kubectl(
-            "delete -f -", objects=[self.random.choice([one for one in self.files[1:] if one["kind"] != "Deployment"])]
-        )
-        require(
-            "shop/later" in must(self.program, "history", "namespace", "shop", "--since", to), "history lacks a change"
-        )
-        return f"revert namespace shop --to {to}"
-
     def forget(self) -> None:
         """Afterwards only the backup has the past."""
+        if not self.has_backup:
+            return
         revision = self.cluster.get("api/v1/namespaces")["metadata"]["resourceVersion"]
         until("the backup", lambda: run(self.program, "backup", "verify", "backup", "--compare")[0])
         must(self.program, "ctl", "compact", revision, "--physical", "--command-timeout=60s")
@@ -138,19 +131,31 @@ class Run:
 
 def generate(program: str, seed: int, counts: Counter[str]) -> None:
     it = Run(program, seed)
-    ways = [it.namespace, it.folder, it.deployment, it.selector, it.everything, it.definition, it.release, it.bad_day]
-    way = ways[seed % len(ways)]
     it.fill()
+    cause, incident = INCIDENTS[seed % len(INCIDENTS)], Incident(it.cluster, it.random)
+    print(cause.__name__)
+    cause(incident)
+    reverts.check(program, incident, it.forget, counts)
+    counts[cause.__name__] += 1
+    reverts.clean_up(it.cluster)
+    check_undelete(it, seed, counts)
+
+
+def check_undelete(it: Run, seed: int, counts: Counter[str]) -> None:
+    ways = [it.namespace, it.folder, it.deployment, it.selector, it.everything, it.definition, it.release]
+    way = ways[seed % len(ways)]
+    kubectl("-n shop create configmap given-up")
+    kubectl("-n shop delete configmap given-up")
     if way == it.release or way == it.namespace:
         it.install_chart()
     before = it.cluster.state_at_rest()
 
-    command = [program, *way().split()]
+    command = [it.program, *way().split()]
     print(way.__name__, *command[1:])
     damaged = it.cluster.state_at_rest()
     require(damaged != before, "nothing was deleted")
-    if it.has_backup:
-        it.forget()
+    guard = it.cluster.guard_data({"job shop/migrate", "job bank/migrate"})
+    it.forget()
 
     must(*command, "--dry-run")
     require(it.cluster.state_at_rest() == damaged, "a dry run has changed something")
@@ -160,10 +165,13 @@ def generate(program: str, seed: int, counts: Counter[str]) -> None:
     require(has_succeeded or output and "FAILED" not in rest, "the command has failed")
 
     output += rest
-    named = set(re.findall(r"^(\w+ \S+): .*(?:it differs in|without its)", output, re.MULTILINE))
+    named = set(re.findall(r"^(\w+ \S+): .*(?:it differs in|without its|waits for its volume)", output, re.MULTILINE))
+    named |= {f"persistentvolume {name}" for name in re.findall(r"undelete pv ([\w-]+)", output)} - set(damaged)
+    if "jobs (1): left out, because they had finished" in output:
+        named.add("job shop/migrate")
     # The command may take the deletions of a slow client for several.
     for listed in re.findall(r"^Deleted shortly before.*?: (.*)\.$", rest, re.MULTILINE):
-        named |= set(listed.split(", ")) - {"configmap shop/given-up"}
+        named |= set(listed.split(", ")) & set(before) - set(damaged)
 
     def differences() -> list[str]:
         after = it.cluster.state_at_rest()
@@ -172,6 +180,7 @@ def generate(program: str, seed: int, counts: Counter[str]) -> None:
 
     # Controllers may pause before they are done.
     remaining = differences() and differences() and differences()
+    guard()
     require(not remaining, "not as before, and not named: " + "\n".join(remaining))
     counts.update([way.__name__, *(f"differing {label.split()[0]}" for label in named)])
     if way == it.release:
