@@ -19,16 +19,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from members import MIB, Json, Member, Violation, below, encoded, require, until
+from members import MIB, Member, Violation, below, isolate, put, require, until
 
 STEPS = ["churn", "fill_with_values", "fill_with_keys", "crowd", "snapshot_without_room"]
 REFUSALS = ("database space exceeded", "memory budget exceeded")
 # What a member takes whatever its budget: buffers of the log, of peers and of the allocator.
 BASE_MIB = 64
-
-
-def put(key: bytes, value: bytes, lease: int = 0) -> Json:
-    return {"key": encoded(key), "value": encoded(value), "lease": lease}
 
 
 class Drill:
@@ -265,12 +261,8 @@ def main() -> None:
     parser.add_argument("program")
     parser.add_argument("seeds", type=int, nargs="+")
     parser.add_argument("--steps", nargs="+", choices=STEPS, default=[], help="instead of three that the seed draws")
-    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-
-    if not arguments.isolated:
-        os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, "-Bu", *sys.argv, "--isolated"])
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    isolate()
 
     failed = [seed for seed in arguments.seeds if not passes(arguments.program, seed, arguments.steps)]
     sys.exit(f"failed seeds: {failed}" if failed else 0)

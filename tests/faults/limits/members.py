@@ -6,8 +6,11 @@ import json
 import os
 import shutil
 import subprocess
+import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -35,6 +38,18 @@ def until(law: str, holds: Callable[[], object]) -> None:
 
 def encoded(data: bytes) -> str:
     return base64.b64encode(data).decode()
+
+
+def put(key: bytes, value: bytes, lease: int = 0) -> Json:
+    return {"key": encoded(key), "value": encoded(value), "lease": lease}
+
+
+def isolate() -> None:
+    """Runs this script again in network and mount namespaces of its own, unless it is in them."""
+    if "LIMITS_ISOLATED" not in os.environ:
+        os.environ["LIMITS_ISOLATED"] = "1"
+        os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, "-Bu", *sys.argv])
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 def below(prefix: bytes) -> Json:
@@ -97,12 +112,12 @@ class Member:
     def check_alive(self) -> None:
         require(not self.process or self.process.poll() is None, f"{self.name} does not end")
 
-    def peak_mib(self) -> int:
-        """Without the pages of the program, which the kernel can drop."""
+    def peak_mib(self, with_binary: bool = False) -> int:
+        """By default without the pages of the program, which the kernel can drop."""
         assert self.process
         lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
         kib = {line.split(":")[0]: int(line.split()[1]) for line in lines if line.endswith("kB")}
-        return (kib["VmHWM"] - kib["RssFile"]) // 1024
+        return (kib["VmHWM"] - (0 if with_binary else kib["RssFile"])) // 1024
 
     def crowd(self, left_bytes: int) -> None:
         """Another program takes all of the disk but this much."""
@@ -157,3 +172,29 @@ class Member:
 
     def revision(self) -> int:
         return int(self.insist("kv/range", {"key": encoded(b"-")})["header"]["revision"])
+
+
+@contextmanager
+def run_cluster(program: str, sizes_mib: list[tuple[int, int]], *flags: str) -> Iterator[list[Member]]:
+    """Starts a member for each pair of disk size and memory budget. Size 0 stands for the disk of TMPDIR."""
+    with tempfile.TemporaryDirectory(prefix="limits-") as folder:
+        members = [Member(program, at, Path(folder, f"m{at}"), *sizes) for at, sizes in enumerate(sizes_mib)]
+        peers = ",".join(f"{member.name}={member.peer_url}" for member in members)
+        try:
+            for member in members:
+                member.flags = [f"--initial-cluster={peers}", *flags]
+                if member.disk_mib:
+                    member.mount()
+                member.start()
+            for member in members:
+                member.insist("kv/put", put(b"ready", b""))
+            yield members
+        except Violation:
+            for member in members:
+                print(f"--- {member.name}", *member.log.read_text().splitlines()[-12:], sep="\n")
+            raise
+        finally:
+            for member in members:
+                member.kill()
+                if member.disk.is_mount():
+                    member.unmount()

@@ -117,6 +117,12 @@ struct Taken {
     file: Arc<StateFile>,
 }
 
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.handle.backlog_bytes.send_replace(None);
+    }
+}
+
 impl Worker {
     fn new(
         state: Arc<State>,
@@ -268,6 +274,8 @@ impl Worker {
             None => {}
         }
         if self.is_disk_full {
+            // The member must still start and serve reads. It takes no new entries meanwhile.
+            self.handle.remove_backlog(usize::MAX);
             self.waiters.retain(|waiter| !waiter.is_closed());
             // A copy gives up, and so makes room.
             return !self.fatal.is_set() && (!self.defragmenter.is_copying() || self.defragment());
@@ -320,6 +328,13 @@ impl Worker {
     /// Returns `false` if the member must stop.
     fn flush(&mut self, durable: bool) -> bool {
         self.handle.nudged.store(false, Ordering::Relaxed);
+        let backlog_bytes = self.handle.backlog_bytes.borrow().unwrap_or(0);
+        let is_written = self.write_rows(durable);
+        self.handle.remove_backlog(backlog_bytes);
+        is_written
+    }
+
+    fn write_rows(&mut self, durable: bool) -> bool {
         let mut taken = self.take();
         if planted::is(Bug::LayerEmptiedEarly) {
             self.release(&taken.records, &taken.file);

@@ -233,6 +233,18 @@ impl Handle {
         self.parts.storage.state.history(range, revisions, bound).await
     }
 
+    /// Scales the queues between the leader, the log, apply and the state file to the member's memory.
+    #[doc(hidden)]
+    pub fn set_memory_budget(&self, budget_bytes: usize) {
+        self.parts.storage.log.set_memory_budget(budget_bytes);
+    }
+
+    /// The directory whose lock this process holds.
+    #[doc(hidden)]
+    pub fn member_dir(&self) -> std::path::PathBuf {
+        self.parts.cluster.config.data_dir.join("member")
+    }
+
     /// The last measurement of the member's disk.
     #[doc(hidden)]
     pub fn disk_space(&self) -> crate::DiskSpace {

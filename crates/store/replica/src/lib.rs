@@ -70,6 +70,8 @@ mod state;
 mod state_file;
 mod state_machine;
 mod storage;
+#[doc(hidden)]
+pub mod storage_suite;
 mod timers;
 mod voting;
 mod waiters;

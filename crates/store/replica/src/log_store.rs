@@ -1,12 +1,11 @@
 //! openraft's log storage on top of our write-ahead log, with recent entries in memory.
 //!
 //! Invariants:
-//! - An entry leaves memory only when it is applied and on this member's disk. So apply reads from the file only
-//!   entries that were there when the member started.
+//! - An entry leaves memory only when it is on this member's disk.
 //! - openraft's `io_completed` is called only from the log's owner thread, after the fsync.
 //! - The term of the vote never falls, and term and candidate are on disk before openraft goes on.
-//! - The log on disk is cut only behind the durable applied index. `purge` waits for it, because openraft purges right
-//!   after it has *requested* the installation of a snapshot, not after the installation.
+//! - The log on disk is cut only behind the durable applied index. `purge` waits for it, because openraft takes the
+//!   state file's last transaction for a snapshot, also if it is not synced yet.
 //!
 //! Not here: what is in memory (log_store/memory.rs), reading (log_store/reader.rs), bytes on disk (wal), when to purge
 //! (purge.rs).
@@ -38,6 +37,12 @@ use crate::write_progress::WriteProgress;
 use memory::LogMemory;
 
 pub(crate) use memory::further;
+
+/// Bounds of `LogStore::backlog_bytes_max`. The lower one holds until the memory budget is known, as during replay.
+const BACKLOG_BYTES_MIN: usize = 4 << 20;
+const BACKLOG_BYTES_MAX: usize = 128 << 20;
+/// A follower takes no more entries while this many committed ones wait for apply.
+pub(crate) const BACKLOG_ENTRIES_MAX: u64 = 16_384;
 
 #[derive(Clone)]
 pub(crate) struct LogStore {
@@ -121,6 +126,23 @@ impl LogStore {
     pub(crate) fn applied(&self, next: u64) {
         let before = self.shared.applied_next.swap(next, Ordering::AcqRel);
         assert!(before <= next, "the applied index goes back from {before} to {next}");
+    }
+
+    pub(crate) fn set_memory_budget(&self, budget_bytes: usize) {
+        self.shared.memory.lock().backlog_bytes_max =
+            (budget_bytes / 16).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
+    }
+
+    /// The size of the entries that may wait at each stage: for the log's disk, for apply, and for the state file.
+    pub(crate) fn backlog_bytes_max(&self) -> usize {
+        self.shared.memory.lock().backlog_bytes_max
+    }
+
+    /// Whether a follower should wait for its disk or for apply before it takes more entries.
+    pub(crate) fn is_backlogged(&self, applied_next: u64) -> bool {
+        let mut memory = self.shared.memory.lock();
+        memory.evict(applied_next);
+        memory.is_backlogged(applied_next)
     }
 
     pub(crate) fn unwritten_size_bytes(&self) -> u64 {
@@ -227,6 +249,7 @@ impl LogStore {
             let note = |entry: &RaftEntry| {
                 if let EntryPayload::Membership(membership) = &entry.payload {
                     memory.has_peers = membership.nodes().count() > 1;
+                    memory.memberships.insert(entry.log_id.index, membership.clone());
                 }
             };
             let batch: Vec<wal::Entry> = entries.into_iter().inspect(note).map(encoded).collect();
@@ -377,6 +400,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        if next_index(last_log_id.as_ref()) > next_index(self.last().as_ref()) {
+            return Ok(());
+        }
         self.shared.change(|memory| memory.truncate(last_log_id));
         self.truncate_disk(next_index(last_log_id.as_ref()));
         Ok(())

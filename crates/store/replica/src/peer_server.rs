@@ -6,6 +6,7 @@
 //! (peer_server/streams.rs), receiving a snapshot (peer_server/snapshot.rs), sockets (peers/connect.rs), bytes
 //! (codec.rs).
 
+mod backpressure;
 mod checks;
 mod offers;
 mod requests;

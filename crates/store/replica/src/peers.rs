@@ -86,6 +86,8 @@ pub(crate) struct Peers {
     /// By member; unlike a link, they outlast a change of its URLs.
     reverse: Mutex<HashMap<u64, Arc<ReverseRequests>>>,
     pub retained: RetainedEntries,
+    /// The stream to a follower ends if that follower needs earlier entries than this one (purge.rs).
+    pub first_streamed: AtomicU64,
     fatal: Fatal,
 }
 
@@ -128,6 +130,7 @@ impl Peers {
             tickets: Tickets::default(),
             reverse: Mutex::default(),
             retained: RetainedEntries::default(),
+            first_streamed: AtomicU64::new(0),
             fatal,
         })
     }

@@ -33,7 +33,7 @@ struct SizeLimits {
     usual_bytes: u64,
     /// For `Config::log_entries_min` entries.
     catch_up_bytes: u64,
-    /// For the receiver of a snapshot.
+    /// For the receiver of a snapshot, and for a follower that is connected but slow.
     retained_bytes: u64,
 }
 
@@ -82,6 +82,12 @@ pub(crate) async fn run(
         }
         if cluster.raft.trigger().purge_log(wanted - 1).await.is_err() {
             return;
+        }
+        // openraft postpones the purge while a stream needs those entries, so a slow follower could fill this disk.
+        if by_size.is_some()
+            && storage.log.wal().size_bytes() > SizeLimits::of(&cluster, &storage).retained_bytes
+        {
+            cluster.peers.first_streamed.store(wanted, Ordering::Relaxed);
         }
         counters.log_purges.fetch_add(1, Ordering::Relaxed);
         // etcd's text, here and below; its tools and tests expect it.

@@ -35,6 +35,8 @@ use crate::waiters::{Outcome, Waiters};
 /// Limits of what is applied under one lock. Other tasks of the runtime run in between.
 const BATCH_ENTRIES_MAX: usize = 128;
 const LOCK_TIME_MAX: Duration = Duration::from_millis(5);
+/// About what an applied entry takes in memory beyond its payload.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Clone)]
 pub(crate) struct StateMachine {
@@ -56,7 +58,7 @@ pub(crate) struct StateMachine {
     pub fatal: Fatal,
 }
 
-type SnapshotOf =
+pub(crate) type SnapshotOf =
     openraft::Snapshot<openraft::vote::leader_id_std::CommittedLeaderId<u64>, Membership, SnapshotBody>;
 
 struct Decoded {
@@ -112,7 +114,21 @@ fn decoded(entry: RaftEntry) -> io::Result<Decoded> {
     Ok(Decoded { log_id: entry.log_id, payload })
 }
 
+/// Counts entries instead of the rows that they produce, so that one large deletion does not hold up later entries.
+pub(crate) fn backlog_bytes(entries: &[RaftEntry]) -> usize {
+    let payload_bytes = |entry: &RaftEntry| match &entry.payload {
+        EntryPayload::Normal(Payload(bytes)) => bytes.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    entries.iter().map(|entry| ENTRY_OVERHEAD_BYTES + payload_bytes(entry)).sum()
+}
+
 impl StateMachine {
+    /// Applied entries stay in memory until the state file has them, so apply must not run far ahead of it.
+    pub(crate) async fn wait_for_state_file(&self) {
+        self.flusher.wait_for_backlog(self.log.backlog_bytes_max()).await;
+    }
+
     /// Applies entries from the log before openraft runs.
     pub(crate) fn replay(&mut self, entries: Vec<RaftEntry>) -> io::Result<()> {
         for batch in entries.chunks(BATCH_ENTRIES_MAX) {
@@ -122,6 +138,7 @@ impl StateMachine {
                 self.apply_some(&mut batch)?;
             }
         }
+        self.flusher.add_backlog(backlog_bytes(&entries));
         self.log.applied(self.state.applied_next());
         Ok(())
     }
@@ -325,9 +342,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responders.extend(responder);
             }
             let last = batch.len() < BATCH_ENTRIES_MAX;
-            if let Some(next) = batch.last().map(|entry| entry.log_id.index + 1) {
-                self.apply_committed(batch).await?;
-                self.log.applied(next);
+            while !batch.is_empty() {
+                self.wait_for_state_file().await;
+                let loaded = self.log.load(&batch).await?;
+                batch.drain(..loaded.len());
+                let size_bytes = backlog_bytes(&loaded);
+                self.apply_committed(loaded).await?;
+                self.flusher.add_backlog(size_bytes);
+                self.log.applied(self.state.applied_next());
+                if !batch.is_empty() {
+                    tokio::task::yield_now().await;
+                }
             }
             for responder in responders.drain(..) {
                 responder.send(());

@@ -11,8 +11,8 @@ use crate::state::State;
 
 /// One transaction of the state file can have hundreds of megabytes.
 const STATE_FILE_STALL: Duration = Duration::from_secs(30);
-/// Limit of log entries that wait for the disk; above it proposals are refused.
-const UNWRITTEN_SIZE_BYTES_MAX: u64 = 256 << 20;
+/// Limit of log entries that wait for the disk; above it proposals are refused. A small budget lowers it.
+const UNWRITTEN_SIZE_BYTES_MAX: usize = 256 << 20;
 /// Limit of applied rows that are not in the state file yet; above it proposals are refused.
 const UNFLUSHED_SIZE_BYTES_MAX: usize = 512 << 20;
 
@@ -43,11 +43,12 @@ impl Storage {
         let committed = self.log.committed().map_or(0, |id| id.index + 1);
         let lag = committed.saturating_sub(self.state.applied_next());
         let space = self.space.last();
+        let unwritten_bytes_max = UNWRITTEN_SIZE_BYTES_MAX.min(8 * self.log.backlog_bytes_max());
         lag > self.apply_lag_max
             || space.is_full()
             // An only member takes deletions for as long as it can.
             || (space.is_critical() && self.log.has_peers())
-            || self.log.unwritten_size_bytes() > UNWRITTEN_SIZE_BYTES_MAX
+            || self.log.unwritten_size_bytes() > unwritten_bytes_max as u64
             || self.state.with_core(|core| core.store.unflushed_size_bytes()) > UNFLUSHED_SIZE_BYTES_MAX
     }
 

@@ -109,11 +109,12 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(handle: Handle, past: Past, config: Config, shutdown: CancellationToken) -> Context {
-        let gate = Gate::new(handle);
         let limit_bytes = match config.memory_budget_bytes {
             0 => budget::default_limit_bytes(),
             given => given,
         };
+        handle.set_memory_budget(limit_bytes);
+        let gate = Gate::new(handle);
         let state = gate.clone();
         let budget = Arc::new(Budget::new(limit_bytes, move || state.memory_bytes()));
         Context {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::compaction::CompactionCounters;
 use super::defragment::Waiter;
@@ -54,6 +54,8 @@ pub(crate) struct FlusherHandle {
     pub(super) nudged: Arc<AtomicBool>,
     /// Whether the thread waits for the next change.
     pub(super) sleeps: Arc<AtomicBool>,
+    /// The size of the applied entries that the state file lacks; `None` after the flusher has ended.
+    pub(super) backlog_bytes: watch::Sender<Option<usize>>,
     pub counters: Arc<Counters>,
 }
 
@@ -99,6 +101,7 @@ pub(crate) fn channel() -> (FlusherHandle, FlusherInbox) {
         wake: Arc::default(),
         nudged: Arc::default(),
         sleeps: Arc::default(),
+        backlog_bytes: watch::Sender::new(Some(0)),
         counters: Arc::default(),
     };
     (handle, FlusherInbox(receiver))
@@ -120,6 +123,30 @@ impl FlusherHandle {
         // If the queue is full, the thread has work already.
         let _ = self.sender.try_send(message);
         self.wake.notify_one();
+    }
+
+    /// Counts entries that were just applied.
+    pub(crate) fn add_backlog(&self, size_bytes: usize) {
+        self.backlog_bytes.send_if_modified(|backlog| {
+            *backlog = backlog.map(|bytes| bytes + size_bytes);
+            false
+        });
+    }
+
+    pub(super) fn remove_backlog(&self, size_bytes: usize) {
+        self.backlog_bytes
+            .send_modify(|backlog| *backlog = backlog.map(|bytes| bytes.saturating_sub(size_bytes)));
+    }
+
+    /// Waits until the state file lacks no more than this, or cannot be written.
+    pub(crate) async fn wait_for_backlog(&self, size_bytes_max: usize) {
+        let has_room = |backlog: &Option<usize>| backlog.is_none_or(|bytes| bytes <= size_bytes_max);
+        if has_room(&self.backlog_bytes.borrow()) {
+            return;
+        }
+        self.nudge(usize::MAX);
+        // Cannot fail: the sender lives as long as `self`.
+        let _has_room = self.backlog_bytes.subscribe().wait_for(has_room).await.is_ok();
     }
 
     pub(crate) async fn flush(&self) -> Result<(), FlushError> {

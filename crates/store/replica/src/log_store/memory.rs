@@ -1,12 +1,13 @@
 //! The part of the log that is in memory: positions, terms, and the newest entries.
 //!
-//! Invariant: an entry leaves memory only when it is applied and on this member's disk, or removed from the log.
+//! Invariant: an entry leaves memory only when it is on this member's disk, or removed from the log.
 //! Not here: reading and writing the file (log_store.rs).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use wal::Terms;
 
+use super::{BACKLOG_BYTES_MIN, BACKLOG_ENTRIES_MAX};
 use crate::raft_types::*;
 use crate::recovered_log::RecoveredLog;
 
@@ -18,6 +19,7 @@ pub(super) struct LogMemory {
     pub(super) tail: VecDeque<wal::Entry>,
     tail_size_bytes: usize,
     tail_size_bytes_max: usize,
+    pub(super) backlog_bytes_max: usize,
     pub(super) last: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) vote: Option<Vote>,
@@ -28,6 +30,8 @@ pub(super) struct LogMemory {
     pub(super) epoch: u64,
     /// The last membership that was appended has other members.
     pub(super) has_peers: bool,
+    /// The memberships that were appended since the start, by index.
+    pub(super) memberships: BTreeMap<u64, Membership>,
 }
 
 /// The position further along the log. This is not the greater log id: where entries of a failed leader are replaced, a
@@ -56,6 +60,7 @@ impl LogMemory {
             tail: VecDeque::new(),
             tail_size_bytes: 0,
             tail_size_bytes_max,
+            backlog_bytes_max: BACKLOG_BYTES_MIN,
             last,
             purged: recovered.purged,
             vote: recovered.vote,
@@ -63,6 +68,7 @@ impl LogMemory {
             flushed_next: next_index(last.as_ref()),
             epoch: 0,
             has_peers: false,
+            memberships: BTreeMap::new(),
         }
     }
 
@@ -92,15 +98,29 @@ impl LogMemory {
         }
     }
 
+    /// Entries that are not applied yet stay longer, but apply can read them from the file, too.
     pub(super) fn evict(&mut self, applied_next: u64) {
-        let keep_from = applied_next.min(self.flushed_next);
-        while self.tail_size_bytes > self.tail_size_bytes_max {
+        while self.excess_bytes() > 0 {
+            let spills = self.excess_bytes() > 2 * self.backlog_bytes_max;
+            let keep_from = if spills { self.flushed_next } else { applied_next.min(self.flushed_next) };
             match self.tail.front() {
                 Some(front) if front.index < keep_from => self.pop_front(),
                 Some(_) | None => break,
             }
         }
         assert!(!self.tail.is_empty() || self.tail_size_bytes == 0, "an empty tail has a size");
+    }
+
+    /// Entries that only wait for their commit never count: the leader may have to send more before it can commit them.
+    pub(super) fn is_backlogged(&self, applied_next: u64) -> bool {
+        let unapplied = next_index(self.committed.as_ref()).saturating_sub(applied_next);
+        let is_writing = self.flushed_next < next_index(self.last.as_ref());
+        unapplied > BACKLOG_ENTRIES_MAX
+            || (self.excess_bytes() > self.backlog_bytes_max && (unapplied > 0 || is_writing))
+    }
+
+    fn excess_bytes(&self) -> usize {
+        self.tail_size_bytes.saturating_sub(self.tail_size_bytes_max)
     }
 
     fn pop_front(&mut self) {
@@ -139,6 +159,7 @@ impl LogMemory {
             }
         }
         self.terms.truncate(next);
+        self.memberships.retain(|index, _| *index < next);
         self.last = further(self.purged, last);
         self.flushed_next = self.flushed_next.min(next);
         self.epoch += 1;
@@ -149,6 +170,7 @@ impl LogMemory {
             self.pop_front();
         }
         self.terms.purge(upto.index);
+        self.memberships.retain(|index, _| *index > upto.index);
         self.purged = further(self.purged, Some(upto));
         if next_index(self.last.as_ref()) < next_index(Some(&upto)) {
             self.last = Some(upto);
@@ -177,6 +199,7 @@ mod tests {
             tail: entries(&[(5, 29), (7, 30)]).into(),
             tail_size_bytes: 0,
             tail_size_bytes_max: 1 << 20,
+            backlog_bytes_max: BACKLOG_BYTES_MIN,
             last: Some(log_id(7, 30)),
             purged: Some(log_id(5, 28)),
             vote: None,
@@ -184,6 +207,7 @@ mod tests {
             flushed_next: 31,
             epoch: 0,
             has_peers: false,
+            memberships: BTreeMap::new(),
         };
         memory.purge(log_id(6, 40));
         assert_eq!((memory.last, memory.purged), (Some(log_id(6, 40)), Some(log_id(6, 40))));

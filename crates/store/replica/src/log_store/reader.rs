@@ -4,7 +4,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 
-use futures_util::{Stream, TryStreamExt, stream};
+use bytes::Bytes;
+use futures_util::{Stream, stream};
 use openraft::{OptionalSend, RaftLogReader};
 
 use super::LogStore;
@@ -17,11 +18,31 @@ use crate::raft_types::*;
 const READ_SIZE_BYTES_MAX: u64 = 4 << 20;
 /// Size limit of one replication message. A connection that breaks in the middle of one loses all of it.
 const MESSAGE_SIZE_BYTES_MAX: u64 = 512 << 10;
+/// Size limit of the entries that are loaded for apply at a time.
+const APPLY_SIZE_BYTES_MAX: u64 = 1 << 20;
+/// A real payload has at least the byte of its kind.
+const PLACEHOLDER: EntryPayload = EntryPayload::Normal(Payload(Bytes::new()));
 
 impl LogStore {
     /// Returns the existing entries in `start..end`, all in memory.
     pub(crate) async fn read(&self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
         self.read_range(start, end, u64::MAX).await
+    }
+
+    /// Returns the first of these consecutive entries, at least one, with payloads in place of the placeholders of
+    /// `entries_stream`.
+    pub(crate) async fn load(&self, entries: &[RaftEntry]) -> io::Result<Vec<RaftEntry>> {
+        if entries.iter().all(|entry| entry.payload != PLACEHOLDER) {
+            return Ok(entries.to_vec());
+        }
+        let start = entries[0].log_id.index;
+        let loaded = self.read_range(start, start + entries.len() as u64, APPLY_SIZE_BYTES_MAX).await?;
+        if loaded.is_empty()
+            || loaded.iter().zip(entries).any(|(found, wanted)| found.log_id != wanted.log_id)
+        {
+            return Err(missing(start));
+        }
+        Ok(loaded)
     }
 
     async fn read_range(&self, start: u64, end: u64, size_bytes_max: u64) -> io::Result<Vec<RaftEntry>> {
@@ -60,6 +81,10 @@ impl LogStore {
     }
 }
 
+fn missing(index: u64) -> io::Error {
+    io::Error::other(format!("log entry {index} is missing"))
+}
+
 /// `start..end` of any range of indexes.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
@@ -82,34 +107,28 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<RaftEntry>, io::Error> {
         let (start, end) = bounds(&range);
         // openraft tolerates that purged entries are missing at the front.
-        let first = {
-            let memory = self.shared.memory.lock();
-            let kept = memory.tail.front().map_or(u64::MAX, |front| front.index);
-            next_index(memory.purged.as_ref()).min(kept)
-        };
-        self.read_range(start.max(first), end, u64::MAX).await
+        let indexes = self.shared.memory.lock().terms.indexes();
+        let first = indexes.start.max(next_index(self.purged().as_ref()));
+        self.read_range(start.max(first), end.min(indexes.end), u64::MAX).await
     }
 
-    /// In pieces, because after a long absence the entries to apply may not fit into memory.
+    /// Returns placeholders, which the state machine passes to `load`. openraft uses this stream only for apply, and
+    /// collects all of it first, however large the committed entries are.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend {
         let (start, end) = bounds(&range);
-        let end = end.min(next_index(self.shared.memory.lock().last.as_ref()));
-        let pieces =
-            stream::try_unfold((self.clone(), start), move |(log, next): (LogStore, u64)| async move {
-                if next >= end {
-                    return Ok(None);
-                }
-                let entries = log.read_range(next, end, READ_SIZE_BYTES_MAX).await?;
-                let Some(last) = entries.last() else {
-                    return Err(io::Error::other(format!("log entry {next} is missing")));
-                };
-                let next = last.log_id.index + 1;
-                Ok(Some((stream::iter(entries.into_iter().map(Ok::<_, io::Error>)), (log, next))))
-            });
-        pieces.try_flatten()
+        let end = end.min(next_index(self.last().as_ref()));
+        let log = self.clone();
+        stream::iter((start..end).map(move |index| {
+            let memory = log.shared.memory.lock();
+            let term = memory.terms.term_of(index).ok_or_else(|| missing(index))?;
+            // openraft answers a membership change with the membership that it finds here.
+            let payload =
+                memory.memberships.get(&index).cloned().map_or(PLACEHOLDER, EntryPayload::Membership);
+            Ok(RaftEntry { log_id: log_id(term, index), payload })
+        }))
     }
 
     /// For followers. openraft purges no entries that a stream may still read.

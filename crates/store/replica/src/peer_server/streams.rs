@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
+use super::backpressure::Backpressure;
 use super::requests::requests;
 use super::{Service, stopped};
 use crate::codec;
@@ -67,6 +68,11 @@ impl Service {
         let space = self.storage.space.clone();
         let payloads = payloads.take_while(move |_| std::future::ready(!space.last().is_critical()));
         let requests = requests(self, from, payloads, reached_here);
+        let backpressure = Backpressure::new(self.storage.clone());
+        let requests = requests.then({
+            let backpressure = backpressure.clone();
+            move |request| backpressure.clone().admit(request)
+        });
         // The leader learns nothing from an answer that repeats the one before, as after a request without entries.
         let mut last = None;
         // The leader keeps its log for as long as a stream waits for it.
@@ -77,6 +83,7 @@ impl Service {
             }
         };
         self.cluster.raft.stream_append(requests).take_until(stalled).filter_map(move |result| {
+            backpressure.release_oldest();
             let answer = match result {
                 Ok(Ok(matching)) if last == Some(matching) => None,
                 Ok(result) => {

@@ -106,6 +106,18 @@ impl Connection {
         Ok(response)
     }
 
+    /// Fails if the follower is too far behind. It then gets a snapshot.
+    fn decode_streamed(&self, answer: bytes::Bytes) -> Rpc<AppendResult> {
+        let result = codec::append_result(answer).map_err(|error| malformed(&error))?;
+        let first_streamed = self.network.peers.first_streamed.load(Ordering::Relaxed);
+        if result.as_ref().is_ok_and(|matching| next_index(matching.as_ref()) < first_streamed) {
+            return Err(RPCError::Unreachable(Unreachable::from_string(
+                "the follower lags by more than the log may hold",
+            )));
+        }
+        Ok(result)
+    }
+
     fn failed(&self, status: &tonic::Status) -> RPCError<TypeConfig> {
         self.network.peers.record_failure(self.target, status);
         RPCError::Unreachable(Unreachable::from_string(format!("{:x}: {}", self.target, status.message())))
@@ -202,12 +214,11 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let advertised = self.network.peers.advertised.clone();
             let requests = appends(input, follower, self.network.log.stored_next(), advertised)
                 .map(|(rpc, stored)| codec::append_request_bytes(&rpc, stored.as_ref()));
-            let answered = |answer| codec::append_result(answer).map_err(|error| malformed(&error));
             let answers = match direct {
                 Some(stream) => {
                     let answers = direct::exchange(stream, requests, link.connector.dead_after());
                     Box::pin(answers.map(move |answer| match answer {
-                        Ok(answer) => answered(answer),
+                        Ok(answer) => self.decode_streamed(answer),
                         Err(error) => Err(self.failed(&tonic::Status::unavailable(error.to_string()))),
                     })) as BoxStream<'s, _>
                 }
@@ -216,7 +227,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
                     let response = link.data.clone().append(request).await;
                     let answers = response.map_err(|status| self.failed(&status))?.into_inner();
                     Box::pin(answers.map(move |answer| match answer {
-                        Ok(answer) => answered(answer.payload),
+                        Ok(answer) => self.decode_streamed(answer.payload),
                         Err(status) => Err(self.failed(&status)),
                     }))
                 }

@@ -47,6 +47,8 @@ fn raft_config(config: &Config) -> Result<Arc<openraft::Config>, StartError> {
         election_timeout_min: election - 1,
         election_timeout_max: election,
         max_payload_entries: 1_024,
+        // While this queue is full, openraft sends no heartbeats and answers no votes. Our own limits come first.
+        state_machine_channel_size: Some(4 * crate::log_store::BACKLOG_ENTRIES_MAX),
         // purge.rs has its own schedule.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -139,6 +139,7 @@ async fn replay(machine: &mut StateMachine, decides_alone: bool) -> Result<(), S
             break;
         }
         next += entries.len() as u64;
+        machine.wait_for_state_file().await;
         machine.replay(entries).map_err(StartError::Replay)?;
     }
     if next > first {

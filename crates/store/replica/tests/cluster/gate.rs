@@ -12,6 +12,7 @@ use wal::{DirectoryLock, Disk, DiskFile, RealDisk};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     StateRead,
+    StateWrite,
     LogSync,
 }
 
@@ -82,6 +83,7 @@ impl DiskFile for GatedFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        self.gate.pass(Access::StateWrite);
         self.file.write_at(bytes, offset)
     }
 
@@ -102,7 +104,9 @@ impl DiskFile for GatedFile {
 impl GatedDisk {
     fn gated(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let is_gated = match self.gate.access {
-            Access::StateRead => path.extension().is_some_and(|extension| extension == "redb"),
+            Access::StateRead | Access::StateWrite => {
+                path.extension().is_some_and(|extension| extension == "redb")
+            }
             Access::LogSync => path.parent().is_some_and(|directory| directory.ends_with("wal")),
         };
         if is_gated { Arc::new(GatedFile { file, gate: Arc::clone(&self.gate) }) } else { file }

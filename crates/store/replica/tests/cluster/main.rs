@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod backlog;
 mod checkpoints;
 mod corruption;
 mod defragment;
@@ -16,6 +17,7 @@ mod members;
 mod restart;
 mod single;
 mod slow_disk;
+mod storage_suite;
 mod upgrade;
 mod writes;
 
