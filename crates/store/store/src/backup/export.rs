@@ -142,6 +142,10 @@ impl Metadata {
         for (key, value) in frozen.meta()? {
             metadata.add(Saved::from_row(&key, value)?);
         }
+        // These describe a member's machine, and no restored member would clear them.
+        for alarm in metadata.attributes.values().filter_map(crate::shortage::marked_alarm) {
+            metadata.entries.entry(rows::ALARM).or_default().remove(&rows::alarm_key(alarm));
+        }
         metadata.members(frozen);
         Ok(metadata)
     }
