@@ -23,7 +23,7 @@ use crate::cli::past::BackupFlags;
 const FILE: &str = "backup.json";
 const OFF: &str = "off";
 const RETENTION: &str = "168h";
-const FIRST_BACKUP_TIME_MAX: Duration = Duration::from_secs(3);
+const FIRST_BACKUP_TIME_MAX: Duration = Duration::from_secs(4);
 const PKI: &str = "pki/";
 const SETTINGS: &str = "settings.json";
 const FLAGS: &str = "flags.json";

@@ -187,7 +187,7 @@ impl Archive {
         Ok(Listed { name, size_bytes })
     }
 
-    async fn put(&self, name: &str, bytes: Vec<Bytes>, mode: PutMode) -> Result<(), Error> {
+    pub(crate) async fn put(&self, name: &str, bytes: Vec<Bytes>, mode: PutMode) -> Result<(), Error> {
         self.check_folder().await?;
         self.target.put(name, bytes, mode).await
     }

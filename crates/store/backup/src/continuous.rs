@@ -15,8 +15,8 @@ use crate::record::Record;
 use crate::shared::Shared;
 use crate::{Assurance, History, Status};
 
-/// How long a member that stops waits for the last segment.
-const STOP_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long a member that stops waits for the last segment. Right after a start, a claim takes half of this time.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Dropping it ends the backup at once.
 pub struct Backup {

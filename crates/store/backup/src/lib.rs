@@ -25,6 +25,7 @@ mod target;
 mod base;
 mod clock;
 mod continuous;
+mod ownership;
 mod record;
 mod shared;
 mod trial;

@@ -11,6 +11,7 @@ const ENTRIES_MAX: usize = 16;
 
 const TARGET: &str = "target=";
 const VERIFIED: &str = "verified=";
+const OWNER: &str = "owner=";
 const BROKEN: &str = "broken";
 
 /// A restore drops it.
@@ -24,6 +25,8 @@ pub(crate) struct Record {
     pub verified_ms: i64,
     /// The newest state cannot be restored, until a new base is there.
     pub is_broken: bool,
+    /// The data directory from which a single member last wrote the backup (ownership.rs).
+    pub owner: Option<String>,
 }
 
 /// A backup from which this cluster, or one of its ancestors, was restored.
@@ -43,6 +46,8 @@ impl Record {
                 record.targets.push(target.to_owned());
             } else if let Some(time_ms) = entry.strip_prefix(VERIFIED) {
                 record.verified_ms = time_ms.parse().unwrap_or(0);
+            } else if let Some(owner) = entry.strip_prefix(OWNER) {
+                record.owner = Some(owner.to_owned());
             } else if entry == BROKEN {
                 record.is_broken = true;
             }
@@ -54,6 +59,7 @@ impl Record {
         let targets = self.targets.iter().take(ENTRIES_MAX);
         let mut entries: Vec<String> = targets.map(|target| format!("{TARGET}{target}")).collect();
         entries.push(format!("{VERIFIED}{}", self.verified_ms));
+        entries.extend(self.owner.map(|owner| format!("{OWNER}{owner}")));
         if self.is_broken {
             entries.push(BROKEN.to_owned());
         }

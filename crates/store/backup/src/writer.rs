@@ -5,6 +5,7 @@
 //! on who leads, so it also helps if the leader cannot reach the target. Invariants:
 //! - A segment has only committed changes, so it does not matter who wrote it, or whether that member is cut off.
 //! - A member continues only a chain that ends in its own past. Otherwise the cluster gets a new backup.
+//!   So does the clone of a single member (ownership.rs).
 //! - A segment begins where the one before ends, or it begins a new run, which is logged as a gap.
 //! - The last segment is read back before the next one is written, and every few seconds, so a target that was
 //!   exchanged is noticed before the status claims anything about it.
@@ -22,6 +23,7 @@ use tracing::{error, warn};
 use crate::clock::{BARRIER_TIME_MAX, is_current, now_ms};
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
+use crate::ownership::Owner;
 use crate::record::Record;
 use crate::shared::{Shared, Written};
 use crate::spans::Timing;
@@ -169,8 +171,12 @@ impl Writer<'_> {
             return Ok(());
         }
 
-        let is_idle_due =
-            self.is_writer && sample.is_current && (is_last || self.appended.elapsed() >= self.idle_period);
+        let answers_claims = (self.is_writer || handle.members().len() == 1) && self.has(sample);
+        let is_claimed = answers_claims && archive.is_claimed(self.tail.segment).await;
+        self.is_writer |= is_claimed;
+        let is_idle_due = self.is_writer
+            && sample.is_current
+            && (is_last || is_claimed || self.appended.elapsed() >= self.idle_period);
         let will_append = is_idle_due || self.is_writer && !self.has(sample);
         if will_append || self.read_back.elapsed() >= READ_BACK_PERIOD {
             self.read_back(&archive).await?;
@@ -229,12 +235,27 @@ impl Writer<'_> {
             archive.check_exclusive().await?;
         }
         archive.check_encryption().await?;
+        let handle = &self.shared.handle;
+        let is_alone = handle.members().len() == 1;
+        if is_alone && archive.has_other_owner(handle).await? {
+            warn!(
+                backup = archive.id,
+                "the backup belongs to another copy of this member; starting a new backup"
+            );
+            self.shared.choose_id().await?;
+            return Ok(false);
+        }
         if is_new_here {
             let add = |record: &mut Record| {
                 record.targets.insert(0, target);
                 record.verified_ms = 0;
             };
             self.shared.change_record(archive, add).await?;
+        }
+        if is_alone {
+            let owner = Owner::identify(handle).map(|owner| owner.to_string());
+            // A member with a full disk must still back up. Its next start then leaves a claim again.
+            drop(self.shared.change_record(archive, |record| record.owner = owner).await);
         }
 
         (self.tail, self.tail_seen, self.unconfirmed, self.based) = (Tail::default(), None, None, 0);
