@@ -10,6 +10,7 @@ mod clients;
 mod live;
 mod membership;
 pub(crate) mod past;
+mod service_cidr;
 mod settings;
 mod store_thread;
 mod usable;
@@ -72,6 +73,7 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         initial_cluster,
         simulated_nodes: options.nodes,
         service_ranges: options.service_cluster_ip_range,
+        service_address: None,
         controllers: options.controllers,
         server_names: Vec::new(),
         is_durable: true,
@@ -131,7 +133,6 @@ impl Running {
         let certificates = certificates::issue_all(&plan, pki)?;
         let StoreThread { started: store_started, ended: store_ended } =
             start_store(&plan, plan.store_config(&certificates)?, shutdown.clone(), ended.clone())?;
-        let controllers = live::controllers(&plan, pki)?;
         let workers = Workers::start().context("cannot start the threads of the controllers")?;
         let serving = CancellationToken::new();
         let config = plan.apiserver_config(pki, &certificates, log_dir)?;
@@ -149,7 +150,11 @@ impl Running {
                 roster.register(&plan.name, &plan.api_url()).await?;
             }
             plan.rehearsal.fill_store(roster.client(), &config, log_dir).await?;
-            anyhow::Ok((apiserver::start(config, roster.client(), serving.clone()).await?, roster))
+            let api = apiserver::start(config.clone(), roster.client(), serving.clone()).await?;
+            let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
+            let plan = Arc::new(service_cidr::adopt_stored(&plan, &admin).await);
+            certificates::issue_all(&plan, pki)?;
+            anyhow::Ok((api, roster, admin, plan, apiserver::server_config(&config)?))
         };
         let api = tokio::select! {
             biased;
@@ -158,7 +163,7 @@ impl Running {
             () = ended.cancelled() => Err(anyhow!("stopped before it served")),
             never = certificates::keep_valid(|| plan.clone(), pki) => match never {},
         };
-        let (api, roster) = match api {
+        let (api, roster, admin, plan, tls) = match api {
             Ok(started) => started,
             Err(error) => {
                 serving.cancel();
@@ -167,6 +172,7 @@ impl Running {
                 return Err(error);
             }
         };
+        let controllers = live::controllers(&plan, pki)?;
         let service = Service {
             setup: setup(&plan),
             dir: log_dir.to_owned(),
@@ -189,7 +195,6 @@ impl Running {
             }
         });
         api.ready().await;
-        let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
         let set_up = ended.run_until_cancelled(plan.rehearsal.set_up(&admin, plan.simulated_nodes)).await;
         let (mut clients, parts) = (tokio::task::JoinSet::new(), ended.child_token());
         clients.spawn_on(follow_scheduler(&live, &api, &parts, &ended), &workers.handle);

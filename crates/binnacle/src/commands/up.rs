@@ -208,6 +208,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
         initial_cluster: known.map(|record| joining::members(&record, &peer_url)).unwrap_or_default(),
         simulated_nodes: settings.nodes,
         service_ranges,
+        service_address: None,
         controllers: flags.controllers(rehearsal.controllers())?,
         server_names: flags.tls_san.clone(),
         is_durable,
@@ -227,6 +228,11 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     let member = Running::start(plan.clone(), &pki, folder.path(), stop).await?;
     // Only now, so that a wrong flag is not remembered.
     flags.write(&folder)?;
+    let (requested, plan) = (plan, member.live.plan());
+    if plan.service_ranges != requested.service_ranges {
+        settings.choose_service_ranges(Some(&plan.service_ranges), folder.path(), &[])?;
+        folder.remember(&settings)?;
+    }
     let is_newly_advertised = flags.advertise != earlier.advertise;
     let started = Started { folder, kubeconfig, plan, member, name, pki, flags, is_newly_advertised };
     if started.plan.advertised.is_some() {

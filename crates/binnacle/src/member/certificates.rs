@@ -94,6 +94,7 @@ fn issue_server(plan: &Plan, pki: &Pki) -> Result<KeyPairFiles> {
     addresses.extend(plan.advertised.as_ref().map(|advertised| advertised.address));
     // The Service `kubernetes` keeps its address if the order of the families changes.
     addresses.extend(plan.service_ranges.all().iter().map(|range| range.address(1)));
+    addresses.extend(plan.service_address);
     if !plan.api.ip().is_loopback() {
         names.extend(machine_name()); // other machines may connect by host name
     }

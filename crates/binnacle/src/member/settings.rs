@@ -47,6 +47,8 @@ pub(crate) struct Plan {
     pub(crate) is_only_member: bool,
     pub(crate) simulated_nodes: u32,
     pub(crate) service_ranges: ServiceRanges,
+    /// The cluster IP of the Service `kubernetes`, once the store has been read.
+    pub(crate) service_address: Option<std::net::IpAddr>,
     pub(crate) controllers: controllers::Selection,
     /// More names and addresses for the API server's certificate.
     pub(crate) server_names: Vec<String>,
