@@ -74,13 +74,13 @@ def check_snapshot(program: str, total_mib: int, value_bytes: int) -> None:
 
 
 def check_slow_follower(program: str) -> None:
-    with run_cluster(program, [(256, CAP_MIB // 2)] * 3) as members:
+    with run_cluster(program, [(128, CAP_MIB // 2)] * 3) as members:
         slow, _, leader = sorted(members, key=Member.leads)
         # Only large packets are throttled, so that heartbeats pass and the follower stays connected.
         to_follower = f"filter add dev lo parent 1: protocol ip u32 match ip dport {slow.port + 1} 0xffff"
         for command in [
             "qdisc add dev lo root handle 1: htb",
-            "class add dev lo parent 1: classid 1:1 htb rate 16mbit quantum 65536",
+            "class add dev lo parent 1: classid 1:1 htb rate 4mbit quantum 65536",
             f"{to_follower} match u16 0x8000 0x8000 at 2 flowid 1:1",
         ]:
             subprocess.run(["tc", *command.split()], check=True)
@@ -88,7 +88,7 @@ def check_slow_follower(program: str) -> None:
         request = put(b"key", os.urandom(MIB // 2))
         for _ in range(leader.disk_mib):
             revision = [leader.insist("kv/put", request) for _ in range(2)][-1]["header"]["revision"]
-            require(not leader.has_alarm(), "the leader's log does not fill its disk")
+            require("refusing puts" not in leader.log.read_text(), "the leader's log does not fill its disk")
             leader.insist("kv/compaction", {"revision": revision}, done_if="compacted")
 
         subprocess.run(["tc", "qdisc", "delete", "dev", "lo", "root"], check=True)
