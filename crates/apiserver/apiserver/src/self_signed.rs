@@ -2,7 +2,7 @@
 //!
 //! Like kube-apiserver: `apiserver.crt` (with its CA, so that clients can trust the file) and `apiserver.key` in
 //! `--cert-dir`.
-//! Invariant: existing files are never replaced.
+//! Invariant: existing files are never replaced, unless this server generated them before the clock was set.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -49,6 +49,12 @@ pub(crate) fn ensure(config: &Config, service: Option<IpAddr>) -> Result<(), Sel
     if !config.tls_self_signed {
         return Ok(());
     }
+    // In a read-only directory the files stay, with the warning below.
+    if is_from_unset_clock(certificate)
+        && [key, certificate].into_iter().try_for_each(std::fs::remove_file).is_ok()
+    {
+        warn!(certificate = %certificate.display(), "replacing a certificate that was generated before the clock was set");
+    }
     match (certificate.exists(), key.exists()) {
         (true, true) => warn_if_expired(certificate),
         (true, false) => {
@@ -65,6 +71,14 @@ pub(crate) fn ensure(config: &Config, service: Option<IpAddr>) -> Result<(), Sel
         }
     }
     Ok(())
+}
+
+fn is_from_unset_clock(path: &Path) -> bool {
+    let Ok(pem) = std::fs::read(path) else { return false };
+    let Ok(der) = CertificateDer::from_pem_slice(&pem) else { return false };
+    let is_generated = X509Certificate::from_der(&der)
+        .is_ok_and(|(_, leaf)| leaf.issuer().to_string() == format!("{}-ca", leaf.subject()));
+    is_generated && certificates::unset_clock::has_expired(&pem)
 }
 
 fn warn_if_expired(path: &Path) {

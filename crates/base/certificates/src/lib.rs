@@ -13,6 +13,8 @@ mod p521;
 mod pem;
 mod suites;
 mod system;
+#[doc(hidden)]
+pub mod unset_clock;
 
 pub use anchors::{
     AcceptAny, Anchors, ClientVerifier, ServerVerifier, verify_tls12_signature, verify_tls13_signature,

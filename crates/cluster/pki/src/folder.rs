@@ -6,6 +6,7 @@
 //!   key, or was signed by another CA.
 //! - Only a rotation replaces the CA, because clients have copies of it. Administrators may install their own CA, also
 //!   an intermediate one, before the first start.
+//! - No lasting CA is created before the clock is set. One that an earlier release created then is signed again.
 //! - Keys are written with mode 0600. The key of a CA is never overwritten, except by a rotation.
 //! - `SHARED_FILES` are synced. Every start checks the other files, and makes them again from those.
 //!
@@ -23,6 +24,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use certificates::unset_clock;
 use durable::Durability;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -187,7 +189,15 @@ impl Pki {
     fn with_ca(&self, dir: &Path, common_name: &str) -> Result<Pki> {
         self.durability.create_dir(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let (certificate_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
-        if !certificate_path.exists() {
+        if certificate_path.exists() {
+            self.repair_validity(&certificate_path, &key_path, common_name)?;
+        } else {
+            ensure!(
+                unset_clock::is_clock_set() || matches!(self.durability, Durability::Unsynced),
+                "cannot create {}: the clock of this machine says {:.0}; set the clock, and run the command again",
+                certificate_path.display(),
+                jiff::Timestamp::now()
+            );
             if !fs::metadata(&key_path).is_ok_and(|key| key.len() > 0) {
                 write(self.durability, &key_path, &KeyPair::generate()?.serialize_pem())?;
             }
@@ -202,6 +212,29 @@ impl Pki {
         };
         pki.issuer()?;
         Ok(pki)
+    }
+
+    /// Signs a CA again that was generated before the clock was set. It keeps its name and key.
+    fn repair_validity(&self, path: &Path, key_path: &Path, generated_name: &str) -> Result<()> {
+        let pem = read(path)?;
+        if !unset_clock::has_expired(pem.as_bytes()) {
+            return Ok(());
+        }
+        let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
+        let (_, old) = x509_parser::parse_x509_certificate(&der)?;
+        let name = old.subject().iter_common_name().find_map(|name| name.as_str().ok()).unwrap_or_default();
+        // An administrator's own CA is left alone. A rotation appends a suffix to the name.
+        if !name.starts_with(generated_name) || old.issuer() != old.subject() {
+            return Ok(());
+        }
+
+        let mut params = ca_params(name)?;
+        // The clock may be wrong again, this time ahead.
+        params.not_before = rcgen::date_time_ymd(1970, 1, 1)
+            + Duration::from_secs(unset_clock::EARLIEST_TIME_S.unsigned_abs());
+        write(self.durability, path, &params.self_signed(&read_key(key_path)?)?.pem())?;
+        tracing::warn!(path = %path.display(), "renewed a CA certificate that was generated before the clock was set; copy kubeconfigs again");
+        Ok(())
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>> {
@@ -489,7 +522,7 @@ mod tests {
     fn an_expired_ca_is_refused_with_a_solution() {
         let dir = tempfile::tempdir().unwrap();
         let key = KeyPair::generate().unwrap();
-        let mut params = ca_params(CA_NAME).unwrap();
+        let mut params = ca_params("an administrator's own").unwrap();
         (params.not_before, params.not_after) =
             (rcgen::date_time_ymd(1970, 1, 1), rcgen::date_time_ymd(1980, 1, 1));
         fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();

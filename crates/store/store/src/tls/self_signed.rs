@@ -1,7 +1,8 @@
 //! `--auto-tls`, `--peer-auto-tls`: generates a certificate and keeps it in the data directory.
 //!
 //! The files are the same as in etcd: `cert.pem` and `key.pem` in `fixtures/client` or `fixtures/peer`. If one is
-//! missing, both are generated. Only the owner can read the key.
+//! missing, or the certificate was generated before the clock was set, both are generated. Only the owner can read the
+//! key.
 
 use std::{
     fs,
@@ -28,7 +29,9 @@ pub(crate) fn files(folder: &Path, urls: &[Url], validity_years: u32) -> Result<
         self_signed: true,
         ..TlsFiles::default()
     };
-    if files.cert_file.exists() && files.key_file.exists() {
+    if fs::read(&files.cert_file).is_ok_and(|pem| certificates::unset_clock::has_expired(&pem)) {
+        tracing::warn!(path = %files.cert_file.display(), "replacing a certificate that was generated before the clock was set");
+    } else if files.cert_file.exists() && files.key_file.exists() {
         return Ok(files);
     }
     let (certificate, key) = make(urls, validity_years)
