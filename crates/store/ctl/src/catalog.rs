@@ -120,8 +120,18 @@ pub(crate) enum Resolved {
 
 impl Catalog {
     pub(crate) fn find(self, arguments: &[String]) -> Result<Resolved, Failure> {
+        // `--prefix` is a switch of `get`, and takes a value in `make-mirror`. Before a command, cobra assumes a value.
+        self.find_assuming(arguments, Kind::Switch).or_else(|failure| {
+            match self.find_assuming(arguments, Kind::Text) {
+                Ok(found @ Resolved::Command(..)) => Ok(found),
+                _ => Err(failure),
+            }
+        })
+    }
+
+    fn find_assuming(self, arguments: &[String], ambiguous: Kind) -> Result<Resolved, Failure> {
         let commands = self.commands();
-        let mut words = word_positions(arguments, self, &commands);
+        let mut words = word_positions(arguments, self, &commands, ambiguous);
         let Some(first) = words.next() else { return Ok(Resolved::Nothing) };
         let mut names: Vec<&'static str> =
             commands.iter().filter_map(|command| command.name.split(' ').next()).collect();
@@ -168,11 +178,12 @@ fn choose(word: &str, names: &[&'static str]) -> Result<&'static str, Vec<&'stat
 }
 
 /// Positions of the words before `--` that are neither flags nor their values. The command is still unknown here, so a
-/// flag counts as a switch if any command has it as a switch.
+/// flag that only some commands have as a switch counts as `ambiguous`.
 fn word_positions<'a>(
     arguments: &'a [String],
     catalog: Catalog,
     commands: &'a [&'static Command],
+    ambiguous: Kind,
 ) -> impl Iterator<Item = usize> + 'a {
     let takes_value = move |name: &str, dashes: usize| {
         let mut known = catalog.flags().iter().chain(commands.iter().flat_map(|command| command.flags));
@@ -185,7 +196,8 @@ fn word_positions<'a>(
             None => flag.name == name,
         };
         let kinds: Vec<Kind> = known.by_ref().filter(matching).map(|flag| flag.kind).collect();
-        !kinds.is_empty() && !kinds.contains(&Kind::Switch)
+        kinds.iter().any(|kind| *kind != Kind::Switch)
+            && (ambiguous != Kind::Switch || !kinds.contains(&Kind::Switch))
     };
     let mut position = 0;
     std::iter::from_fn(move || {
@@ -224,6 +236,8 @@ mod tests {
             ("--debug member --hex list", "member list: --debug --hex"),
             ("role grant-permission r read k", "role grant-permission: r read k"),
             ("--prefix del k", "del: --prefix k"),
+            ("--prefix a make-mirror b:1", "make-mirror: --prefix a b:1"),
+            ("--prefix get make", "get: --prefix make"),
             ("put -- -a get", "put: -- -a get"),
             ("lock l -- member list", "lock: l -- member list"),
             ("--lease 7 put k v", "put: --lease 7 k v"),

@@ -216,11 +216,20 @@ fn credentials(flags: &ConnectionFlags<'_>) -> Result<Credentials, Failure> {
 }
 
 fn connect(options: &Options, login: &Arc<Login>) -> Result<Client, Failure> {
-    let transport = Transport::connect(&options.endpoints, options.tls.clone(), options.dial_timeout)
+    let endpoints: Vec<String> = options.endpoints.iter().map(|text| add_missing_host(text)).collect();
+    let transport = Transport::connect(&endpoints, options.tls.clone(), options.dial_timeout)
         .map_err(Failure::arguments)?
         .keep_alive(options.keep_alive.0, options.keep_alive.1);
     let (request_size_bytes, answer_size_bytes) = options.message_size_bytes_max;
     Ok(Client::with_limits(login.clone().wrap(transport), request_size_bytes, answer_size_bytes))
+}
+
+/// As in Go, an address without a host, such as `:2379`, means this machine.
+fn add_missing_host(endpoint: &str) -> String {
+    match endpoint.rsplit_once(':') {
+        Some((scheme @ ("" | "http://" | "https://"), port)) => format!("{scheme}127.0.0.1:{port}"),
+        _ => endpoint.to_owned(),
+    }
 }
 
 /// Options, and a client for their endpoints.

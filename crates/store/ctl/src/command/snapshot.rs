@@ -2,7 +2,11 @@
 //!
 //! The store creates the data directory (offline.rs). Not here: `snapshot save` (save.rs).
 
-use std::fs::File;
+use std::{
+    fs::{DirBuilder, File},
+    os::unix::fs::DirBuilderExt as _,
+    path::Path,
+};
 
 use bolt::{Entry, ReadError, Reader};
 
@@ -60,28 +64,39 @@ const RESTORE_FLAGS: &[Flag] = &[
         "etcd-cluster",
         "tells the new cluster from others; the same on all its members",
     ),
+    number("initial-memory-map-size", "0", "no effect: the database is not mapped into memory"),
     switch(
         "mark-compacted",
         "treat all earlier revisions as compacted (always together with --bump-revision)",
     ),
     text_flag("name", "default", "which member of --initial-cluster to restore"),
     switch("skip-hash-check", "accept a wrong or missing checksum; a copied database file has none"),
-    text_flag("wal-dir", "", "Path to the WAL directory (not supported: the log lies in the data directory)"),
+    text_flag("wal-dir", "", "directory to create for the log; start the member with the same --wal-dir"),
 ];
 
 async fn restore(context: &Context, line: &Line) -> Result<(), Failure> {
     let options = parse_options(line)?;
+    let wal_dir = line.given("wal-dir").filter(|path| !path.is_empty());
+    if let Some(path) = wal_dir.filter(|path| Path::new(path).exists()) {
+        return Err(Failure::error(format!("wal-dir {path:?} exists")));
+    }
+    if line.given("initial-memory-map-size").is_some() {
+        output::error("Warning: --initial-memory-map-size has no effect");
+    }
+
     let restore = context.offline.restore;
     let text = blocking("Restoring", move |progress| restore(&options, progress)).await?;
+    // The member begins its log at its first start.
+    if let Some(path) = wal_dir {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(|error| Failure::error(format!("mkdir {path}: {}", cause(&error))))?;
+    }
     output::error(&text);
     Ok(())
 }
 
 fn parse_options(line: &Line) -> Result<SnapshotRestore, Failure> {
     let [snapshot] = line.expect_words("snapshot restore requires exactly one argument")?;
-    if !line.text("wal-dir").is_empty() {
-        return Err(Failure::arguments("--wal-dir is not supported: the log lies in the data directory"));
-    }
     let bump = line.text("bump-revision");
     let bump_revision = text::parse_u64(bump, 10).map_err(|reason| {
         Failure::error(format!("invalid argument {bump:?} for \"--bump-revision\" flag: {reason}"))
