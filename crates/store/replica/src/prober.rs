@@ -1,16 +1,19 @@
 //! Periodically checks that every other member answers, and measures the round trip for `/metrics`. A member without a
 //! leader logs which members it waits for.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 use crate::codec::Question;
 use crate::config::{Config, Member};
+use crate::peers::AskError;
 use crate::raft_types::Node;
 
 /// Time between two probes of each member. Source: etcd rafthttp `proberInterval`.
@@ -20,6 +23,7 @@ const ROUNDS_PER_LINE: u64 = 8;
 
 pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
     let mut leaderless_rounds = 0;
+    let outcomes = Outcomes::default();
     loop {
         let me = cluster.me();
         // From the log, not only the applied membership, because a joining member has connections earlier.
@@ -36,6 +40,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
             let timeout = cluster.peers.first_answer_timeout();
             let answer = cluster.peers.ask(*member, node, &Question::WhoAreYou, timeout).await;
             cluster.peers.meters.of(*member).probed(answer.is_ok().then(|| begin.elapsed()));
+            outcomes.log_change(*member, answer.as_ref().err());
             answer.err().map(|error| format!("{} ({error})", node.peer_urls.join(",")))
         });
         tokio::select! {
@@ -54,6 +59,28 @@ pub(crate) async fn run(cluster: Arc<Cluster>, shutdown: CancellationToken) {
                 }
                 tokio::time::sleep(PROBE_INTERVAL).await;
             } => {}
+        }
+    }
+}
+
+/// The error of the last probe of each member, if it had one.
+#[derive(Default)]
+struct Outcomes(Mutex<BTreeMap<u64, Option<String>>>);
+
+impl Outcomes {
+    /// Bitnami's start script waits for the first message, or for `"error":"cluster ID mismatch"`.
+    fn log_change(&self, member: u64, error: Option<&AskError>) {
+        let error = error.map(|error| match error {
+            AskError::Refused(reason) => reason.clone(),
+            other => other.to_string(),
+        });
+        if self.0.lock().insert(member, error.clone()).as_ref() == Some(&error) {
+            return;
+        }
+        let remote_peer_id = format!("{member:x}");
+        match error {
+            None => tracing::info!(remote_peer_id, "established TCP streaming connection with remote peer"),
+            Some(error) => tracing::info!(remote_peer_id, error, "failed to connect to remote peer"),
         }
     }
 }
