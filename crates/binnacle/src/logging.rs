@@ -132,6 +132,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
                 line.insert("ts".to_owned(), time.into());
                 line.insert("caller".to_owned(), caller.into());
                 line.insert("msg".to_owned(), fields.message.into());
+                // A field `level` replaces the event's level, because tracing lacks zap's `fatal`.
                 line.extend(fields.rest);
                 format!("{}\n", Value::Object(line))
             }

@@ -137,9 +137,7 @@ impl NewState {
         identity: Identity,
         members: &[Member],
     ) -> Result<NewState, StartError> {
-        let applied = log_id(0, members.len().max(1) as u64);
-        let membership = StoredMembership::new(Some(applied), first_membership(members)?);
-        let position = Position { applied: Some(applied), membership, removed: Vec::new() };
+        let position = first_position(members)?;
         let unfinished = data_dir.incoming_state_file();
         let file = NewStateFile::create(&*disk, &unfinished, CACHE_SIZE_BYTES)?;
         Ok(NewState { disk, file, made, data_dir, unfinished, identity, position })
@@ -188,6 +186,13 @@ impl NewState {
         }
         Ok(store.revision())
     }
+}
+
+/// Returns the position at which every member of a restored cluster starts.
+pub(crate) fn first_position(members: &[Member]) -> Result<Position, StartError> {
+    let applied = log_id(0, members.len().max(1) as u64);
+    let membership = StoredMembership::new(Some(applied), first_membership(members)?);
+    Ok(Position { applied: Some(applied), membership, removed: Vec::new() })
 }
 
 /// Writes the applied changes to the file.

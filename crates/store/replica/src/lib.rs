@@ -58,6 +58,8 @@ mod raft_types;
 mod read_ahead;
 mod read_index;
 mod recovered_log;
+#[doc(hidden)]
+pub mod restored;
 mod scrub;
 mod slow_apply;
 mod snapshot;

@@ -1,27 +1,34 @@
 //! Finds this member's id and the first members: in the data directory, in the flags, or by asking other members.
 //!
-//! Invariants: ids in the data directory take precedence, so a restarted member keeps its ids whatever the flags say.
-//! A data directory of another cluster is refused before anything is written.
+//! Invariant: as in etcd, a member with data keeps its ids and members whatever the `--initial-*` flags say. Peers
+//! recognize the data of another cluster by its cluster id and lineage.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use replica::{Identity, Member, PeerTls};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    config::{ClusterState, Config, Discovery},
+    StartError,
+    config::{ClusterState, Config, Discovery, resolve_alike},
     discovery::{self, DiscoveryError},
     url::Url,
 };
 
 /// How long to wait for answers of the other members.
 const DISCOVER_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a new member waits for its DNS record. Source: etcd server/config `advertiseMatchesCluster`.
+const RESOLVE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Why the identity of this member cannot be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     #[error(transparent)]
     DataDir(#[from] replica::StartError),
+    /// No longer returned. It remains for code that matches on it.
     #[error(
         "data directory {path} belongs to member {stored_member:x} of cluster {stored_cluster:x}, but the flags describe member {flags_member:x} of cluster {flags_cluster:x}: use another --data-dir, or --initial-cluster-state=existing if the cluster has changed since"
     )]
@@ -63,22 +70,29 @@ pub(crate) async fn run_discovery(
     Ok(discovery::fill_in(config, has_identity, shutdown).await?)
 }
 
-/// `from_etcd`: the data was imported from etcd. Then, as in etcd, flags that describe another cluster are accepted.
-pub(crate) async fn bootstrap(
-    config: &Config,
-    tls: Option<&PeerTls>,
-    from_etcd: bool,
-) -> Result<Bootstrap, BootstrapError> {
+/// Also corrects the settings in `config` that the data directory or the running cluster overrules.
+pub(crate) async fn bootstrap(config: &mut Config, tls: Option<&PeerTls>) -> Result<Bootstrap, StartError> {
     let listed = first_members(config);
-    if let Some(identity) = replica::stored_identity(&*config.surroundings.disk, &config.data_dir)? {
-        if !from_etcd {
-            check_cluster(config, identity, listed.identity)?;
+    let stored = replica::stored_identity(&*config.surroundings.disk, &config.data_dir);
+    if let Some(identity) = stored.map_err(BootstrapError::from)? {
+        // A member that has joined may have no log entry yet, and must not bootstrap the cluster in its flags.
+        if listed.members.iter().all(|member| member.id != identity.member_id) {
+            config.initial_cluster_state = ClusterState::Existing;
         }
         return Ok(Bootstrap { identity, members: listed.members });
     }
+
+    let own = config.listed_peer_urls();
+    if config.discovery.is_none() && !own.is_empty() && own != config.initial_advertise_peer_urls {
+        let (copy, deadline) = (config.clone(), Instant::now() + RESOLVE_TIME_MAX);
+        let check = move || copy.check_cluster(|one, other| resolve_alike(one, other, deadline));
+        let checked = config.surroundings.blocking(check).await;
+        checked.map_err(|panic| replica::StartError::Config(panic.to_string()))??;
+        config.initial_advertise_peer_urls = own;
+    }
     match config.initial_cluster_state {
         ClusterState::New => Ok(listed),
-        ClusterState::Existing => discover(config, tls).await,
+        ClusterState::Existing => Ok(discover(config, tls).await?),
     }
 }
 
@@ -113,24 +127,6 @@ pub(crate) fn first_members(config: &Config) -> Bootstrap {
     Bootstrap { identity: Identity { cluster_id: replica::cluster_id(&ids), member_id: own }, members }
 }
 
-/// Refuses a data directory if both its cluster id and its member id differ from those in the flags. One difference is
-/// accepted, because operators update --initial-cluster by hand when members change.
-fn check_cluster(config: &Config, stored: Identity, flags: Identity) -> Result<(), BootstrapError> {
-    let other = stored.cluster_id != flags.cluster_id && stored.member_id != flags.member_id;
-    let is_exempt =
-        config.initial_cluster_state == ClusterState::Existing || config.operations.force_new_cluster;
-    if !other || is_exempt {
-        return Ok(());
-    }
-    Err(BootstrapError::OtherCluster {
-        path: config.data_dir.display().to_string(),
-        stored_member: stored.member_id,
-        stored_cluster: stored.cluster_id,
-        flags_member: flags.member_id,
-        flags_cluster: flags.cluster_id,
-    })
-}
-
 /// Asks the listed members for the member list, and finds this member in it by its peer URLs.
 async fn discover(config: &Config, tls: Option<&PeerTls>) -> Result<Bootstrap, BootstrapError> {
     let mut own = texts(&config.initial_advertise_peer_urls);
@@ -149,11 +145,25 @@ async fn discover(config: &Config, tls: Option<&PeerTls>) -> Result<Bootstrap, B
     }
     let found = replica::discover(&config.surroundings.network, &others, tls, DISCOVER_TIME_MAX).await?;
     let me = found.members.iter().find(|member| member.peer_urls.iter().any(|url| own.contains(url)));
-    let Some(me) = me else {
+    let mut member_id = me.map(|me| me.id);
+    if member_id.is_none() && config.surroundings.has_sockets() {
+        let (members, urls) = (found.members.clone(), config.initial_advertise_peer_urls.clone());
+        member_id =
+            config.surroundings.blocking(move || find_by_address(&members, &urls)).await.unwrap_or_default();
+    }
+    let Some(member_id) = member_id else {
         return Err(BootstrapError::NotAMember { cluster: found.cluster_id, urls: own.join(",") });
     };
-    let identity = Identity { cluster_id: found.cluster_id, member_id: me.id };
+    let identity = Identity { cluster_id: found.cluster_id, member_id };
     Ok(Bootstrap { identity, members: found.members })
+}
+
+/// Finds a member that was added by its IP address and is started by its host name, or the reverse. Blocks.
+fn find_by_address(members: &[Member], own: &[Url]) -> Option<u64> {
+    let is_own = |url: Url| own.iter().any(|own| resolve_alike(own, &url, Instant::now()));
+    let has_own_url =
+        |member: &&Member| member.peer_urls.iter().filter_map(|url| url.parse().ok()).any(is_own);
+    members.iter().find(has_own_url).map(|member| member.id)
 }
 
 fn texts(urls: &[Url]) -> Vec<String> {

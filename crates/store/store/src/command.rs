@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use crate::{Config, Flags, VERSION, flags, past, start_with_backup};
+use crate::{BootstrapError, Config, Flags, StartError, VERSION, flags, past, start_with_backup};
 
 /// Exit codes of etcd: 2 for invalid flags, 1 for every other error.
 const EXIT_FLAGS: u8 = 2;
@@ -136,10 +136,6 @@ fn start_and_run(arguments: Vec<OsString>, install_logging: Box<dyn FnOnce(LogOp
         Ok(log) => log,
         Err(error) => return fail(EXIT_FAILED, &error),
     };
-    let config = match Config::from_flags(&flags) {
-        Ok(config) => config,
-        Err(error) => return fail(EXIT_FAILED, &error),
-    };
     let backup = match past::backup_settings(&flags) {
         Ok(backup) => backup,
         Err(error) => return fail(EXIT_FAILED, &error),
@@ -149,6 +145,10 @@ fn start_and_run(arguments: Vec<OsString>, install_logging: Box<dyn FnOnce(LogOp
         Err(error) => return fail(EXIT_FAILED, &error),
     };
     install_logging(log);
+    let config = match Config::from_flags(&flags) {
+        Ok(config) => config,
+        Err(error) => return fail(EXIT_FAILED, &error),
+    };
     for warning in &flags.warnings {
         tracing::warn!("{warning}");
     }
@@ -176,8 +176,10 @@ async fn run(config: Config, backup: Option<backup::Settings>) -> ExitCode {
     };
     let store = match started {
         Ok(store) => store,
+        Err(error) if is_data_unusable(&error) => return fail_for_data(&error),
         Err(error) => return fail(EXIT_FAILED, &error),
     };
+    let handle = store.handle();
     let second_signal = async {
         next(&mut term, &mut interrupt).await;
         tracing::info!("signal received, stopping");
@@ -187,10 +189,39 @@ async fn run(config: Config, backup: Option<backup::Settings>) -> ExitCode {
     tokio::select! {
         ended = store.stopped() => match ended {
             Ok(()) => ExitCode::SUCCESS,
+            Err(error) if handle.has_diverged() => fail_for_data(&error),
             Err(error) => fail(EXIT_FAILED, &error),
         },
         () = second_signal => fail(EXIT_FAILED, &"second signal received, exiting at once"),
     }
+}
+
+/// Whether only another data directory lets the member start.
+fn is_data_unusable(error: &StartError) -> bool {
+    use replica::StartError::{
+        Corrupt, Gap, Inconsistent, LogContent, Restore, StateFile, WrongCluster, WrongMember,
+    };
+    let (StartError::Replica(error) | StartError::Bootstrap(BootstrapError::DataDir(error))) = error else {
+        return false;
+    };
+    matches!(
+        error,
+        Corrupt { .. }
+            | Gap { .. }
+            | Inconsistent(_)
+            | LogContent(_)
+            | Restore(_)
+            | StateFile(_)
+            | WrongCluster { .. }
+            | WrongMember { .. }
+    )
+}
+
+/// Also logs at etcd's level `fatal`. Bitnami's start script then deletes the data directory and adds the member
+/// again, so other failures must not use that level.
+fn fail_for_data(error: &dyn std::fmt::Display) -> ExitCode {
+    tracing::error!(level = "fatal", %error, "the member cannot use its data directory");
+    fail(EXIT_FAILED, error)
 }
 
 /// Waits for SIGTERM or SIGINT.
@@ -202,10 +233,10 @@ async fn next(term: &mut Signal, interrupt: &mut Signal) {
 }
 
 fn level(text: &str) -> Option<Level> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "debug" => Some(Level::DEBUG),
         "info" | "" => Some(Level::INFO),
-        "warn" => Some(Level::WARN),
+        "warn" | "warning" => Some(Level::WARN),
         "error" | "dpanic" | "panic" | "fatal" => Some(Level::ERROR),
         _ => None,
     }

@@ -4,6 +4,7 @@
 //! (bootstrap.rs).
 
 mod discovery;
+mod initial_cluster;
 mod operations;
 mod parse;
 mod suites;
@@ -14,6 +15,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use crate::{jwt::Jwt, url::Url};
 
 pub use discovery::{Discovery, DiscoveryLogin, DiscoveryService, SrvDiscovery};
+pub(crate) use initial_cluster::resolve_alike;
 pub use operations::Operations;
 
 /// Defaults of the quota and of the request limit. Source: etcd server/etcdserver/quota.go, embed/config.go.
@@ -88,6 +90,7 @@ pub struct Config {
     pub advertise_client_urls: Vec<Url>,
     pub initial_advertise_peer_urls: Vec<Url>,
     /// Name and peer URL of the first members, one entry per URL. Empty: a cluster of this member only.
+    /// A member with data ignores it, like the other `initial_` settings.
     pub initial_cluster: Vec<(String, Url)>,
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
@@ -338,27 +341,10 @@ impl Config {
                 }
             }
         }
-        self.check_cluster()
-    }
-
-    /// This member must be in `initial_cluster`, with the peer URLs that it advertises.
-    pub(crate) fn check_cluster(&self) -> Result<(), ConfigError> {
-        if self.initial_cluster.is_empty() {
-            return Ok(());
+        // Host names are resolved when the member bootstraps.
+        match self.check_cluster(initial_cluster::may_resolve_alike) {
+            Err(_) if crate::etcd_dir::has_data(&self.data_dir) => Ok(()),
+            checked => checked,
         }
-        let own = |entry: &&(String, Url)| entry.0 == self.name;
-        let listed: Vec<&Url> = self.initial_cluster.iter().filter(own).map(|entry| &entry.1).collect();
-        if listed.is_empty() {
-            return Err(ConfigError::NotInCluster(self.name.clone()));
-        }
-        let advertised = &self.initial_advertise_peer_urls;
-        let same = listed.iter().all(|url| advertised.contains(url))
-            && advertised.iter().all(|url| listed.contains(&url));
-        if same {
-            return Ok(());
-        }
-        let entries: Vec<String> = listed.iter().map(|url| format!("{}={url}", self.name)).collect();
-        let advertised: Vec<String> = advertised.iter().map(Url::to_string).collect();
-        Err(ConfigError::PeerUrlsDiffer { listed: entries.join(","), advertised: advertised.join(",") })
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <data-dir>/member/              etcd's files: snap/db, wal/; only read
+//!                   imported      added to the output of `etcdutl snapshot restore`, to tell it from the next one
 //!            binnacle/member/     this member's files, as in any other data directory (`replica`)
 //!                     imported    where etcd's log ended at the import
 //! ```
@@ -40,7 +41,7 @@ pub use log::LogError;
 use log::{Log, LogEnd};
 use members::Members;
 
-const OURS: &str = "binnacle";
+pub(crate) const OURS: &str = "binnacle";
 const MARK: &str = "imported";
 
 /// Why a member does not start on etcd's data directory. Each text says what to do.
@@ -98,31 +99,49 @@ fn next_step(error: &io::Error) -> &'static str {
 /// The directory of this member's own files, given the `--data-dir`.
 pub fn own_data_dir(data_dir: &Path) -> PathBuf {
     let imported = data_dir.join(OURS);
-    if is_ours(&imported) { imported } else { data_dir.to_owned() }
+    if is_ours(&imported) && !has_own_restore(data_dir) { imported } else { data_dir.to_owned() }
+}
+
+/// Whether the directory has the data of a member, of Binnacle or of etcd.
+pub(crate) fn has_data(data_dir: &Path) -> bool {
+    is_ours(&own_data_dir(data_dir)) || EtcdDir::new(data_dir, None).database.exists()
+}
+
+/// Whether the next start imports etcd's files.
+pub(crate) fn awaits_import(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
+    let etcd = EtcdDir::new(data_dir, wal_dir);
+    etcd.database.exists() && (!is_ours(&own_data_dir(data_dir)) || etcd.is_later_restore())
+}
+
+/// Whether `member/` holds Binnacle's files instead of etcd's. Beside an import, only a restore puts them there.
+fn has_own_restore(data_dir: &Path) -> bool {
+    is_ours(data_dir) && !EtcdDir::new(data_dir, None).database.exists()
 }
 
 fn is_ours(data_dir: &Path) -> bool {
     data_dir.join("member").join("identity").exists()
 }
 
-/// Sets `config.data_dir` to the member's own directory, after an import if there is only etcd's data. Returns whether
-/// the data came from etcd. In that case the ids in the directory take precedence over the flags.
+/// Sets `config.data_dir` to the member's own directory, after an import if there is only etcd's data.
 pub(crate) async fn resolve_data_dir(
     config: &mut Config,
     shutdown: &CancellationToken,
-) -> Result<bool, EtcdDirError> {
+) -> Result<(), EtcdDirError> {
     if !config.surroundings.has_sockets() {
-        return Ok(false);
+        return Ok(());
     }
     let dir = config.data_dir.clone();
     if dir.is_file() {
         return Err(EtcdDirError::File(dir));
     }
-    let wal = config.operations.wal_dir.clone().unwrap_or_else(|| dir.join("member").join("wal"));
-    let etcd = EtcdDir { database: dir.join("member").join("snap").join("db"), wal, dir };
+    let etcd = EtcdDir::new(&dir, config.operations.wal_dir.as_deref());
     let there =
         etcd.database.exists() || log::exists(&etcd.wal).map_err(|error| etcd.unreadable(config, error))?;
     let ours = etcd.dir.join(OURS);
+    // Many runbooks replace only `member/`.
+    if is_ours(&ours) && (has_own_restore(&dir) || etcd.is_later_restore()) {
+        set_aside(&ours)?;
+    }
     if is_ours(&ours) {
         etcd.check_unchanged(&ours)?;
     } else if is_ours(&etcd.dir) {
@@ -132,7 +151,7 @@ pub(crate) async fn resolve_data_dir(
                 "this data directory also holds data of etcd, which was not imported"
             );
         }
-        return Ok(false);
+        return Ok(());
     } else if there {
         let (config, shutdown) = (config.clone(), shutdown.clone());
         let surroundings = config.surroundings.clone();
@@ -142,13 +161,13 @@ pub(crate) async fn resolve_data_dir(
             Err(EtcdDirError::Io { path: ours.clone(), source: io::Error::other(panic) })
         })?;
     } else {
-        return Ok(false);
+        return Ok(());
     }
     config.data_dir = ours;
     if let Some(wal_dir) = &mut config.operations.wal_dir {
         wal_dir.push(OURS);
     }
-    Ok(true)
+    Ok(())
 }
 
 struct EtcdDir {
@@ -163,9 +182,40 @@ struct EtcdState {
     members: Vec<Member>,
     unapplied: Vec<Proposal>,
     end: LogEnd,
+    /// No etcd has served this data.
+    is_new: bool,
 }
 
 impl EtcdDir {
+    fn new(dir: &Path, wal_dir: Option<&Path>) -> EtcdDir {
+        let member = dir.join("member");
+        let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
+        EtcdDir { dir: dir.to_owned(), database: member.join("snap").join("db"), wal }
+    }
+
+    /// Whether etcdutl has restored `member/` since the import. The logs of two restores can be equal.
+    fn is_later_restore(&self) -> bool {
+        let mark = std::fs::read(self.dir.join(OURS).join(MARK)).unwrap_or_default();
+        let tags_restores =
+            serde_json::from_slice(&mark).is_ok_and(|mark: Value| mark["tags_restores"] == true);
+        if !tags_restores || self.dir.join("member").join(MARK).exists() {
+            return false;
+        }
+        let Some(reader) = File::open(&self.database).ok().and_then(|file| Reader::open(file).ok()) else {
+            return false;
+        };
+        // A restore applies one entry for each member. This spares later starts from reading a long log.
+        let members = pairs(&reader, rows::MEMBERS).map_or(0, |members| members.len() as u64);
+        read_applied_index(&reader).is_ok_and(|applied| applied <= members)
+            && self.inspect(&Config::new("", &self.dir), &reader).is_ok_and(|state| state.is_new)
+    }
+
+    fn tag_restore(&self) -> io::Result<()> {
+        let member = self.dir.join("member");
+        File::create(member.join(MARK))?.sync_all()?;
+        File::open(member)?.sync_all()
+    }
+
     fn unreadable(&self, config: &Config, reason: impl ToString) -> EtcdDirError {
         let members = match config.initial_cluster.is_empty() {
             true => config
@@ -218,7 +268,7 @@ impl EtcdDir {
         let copy = database.try_clone();
         let copy = copy.map_err(|source| EtcdDirError::Io { path: self.database.clone(), source })?;
         let reader = Reader::open(copy).map_err(|error| self.unreadable(config, error))?;
-        let EtcdState { identity, members, unapplied, end } = self.inspect(config, &reader)?;
+        let EtcdState { identity, members, unapplied, end, is_new } = self.inspect(config, &reader)?;
 
         let ours = self.dir.join(OURS);
         if let Some(wal_dir) = &config.operations.wal_dir {
@@ -228,7 +278,9 @@ impl EtcdDir {
             io::ErrorKind::NotFound => Ok(()),
             _ => Err(error),
         });
-        let mark = json!({ "end": end.to_json() }).to_string();
+        // etcd's files may be read-only. Then only the end of the log shows a change.
+        let tags_restores = !is_new || self.tag_restore().is_ok();
+        let mark = json!({ "end": end.to_json(), "tags_restores": tags_restores }).to_string();
         begun
             .and_then(|()| std::fs::create_dir(&ours))
             .and_then(|()| std::fs::write(ours.join(MARK), mark))
@@ -275,9 +327,7 @@ impl EtcdDir {
     fn inspect(&self, config: &Config, reader: &Reader<File>) -> Result<EtcdState, EtcdDirError> {
         let unreadable = |reason: &dyn std::fmt::Display| self.unreadable(config, reason);
         let pairs = |bucket| pairs(reader, bucket).map_err(|error| unreadable(&error));
-        let applied = pairs(rows::META)?.into_iter().find(|(key, _)| *key == rows::CONSISTENT_INDEX);
-        let applied =
-            applied.and_then(|(_, value)| value.first_chunk().copied()).map_or(0, u64::from_be_bytes);
+        let applied = read_applied_index(reader).map_err(|error| unreadable(&error))?;
         let log = log::read(&self.wal, applied).map_err(|error| unreadable(&error))?;
         let no_log = || {
             unreadable(&format_args!(
@@ -323,19 +373,24 @@ impl EtcdDir {
                 return Err(EtcdDirError::Cluster { dir: self.dir.clone(), count, restore });
             }
         };
-        Ok(EtcdState { identity, members, unapplied, end })
+        Ok(EtcdState { identity, members, unapplied, end, is_new })
     }
 }
 
-/// Renames the log of an earlier import, which does not belong to the new one.
-fn set_aside(log: &Path) -> Result<(), EtcdDirError> {
-    if !log.exists() {
+/// Renames the data or the log of an earlier import.
+fn set_aside(dir: &Path) -> Result<(), EtcdDirError> {
+    if !dir.exists() {
         return Ok(());
     }
-    let free = (1..).map(|number| log.with_extension(format!("old{number}"))).find(|path| !path.exists());
-    let free = free.unwrap_or_else(|| log.with_extension("old"));
-    tracing::warn!(from = %log.display(), to = %free.display(), "moved the log of an earlier import away");
-    std::fs::rename(log, &free).map_err(|source| EtcdDirError::Io { path: log.to_owned(), source })
+    let free = (1..).map(|number| dir.with_extension(format!("old{number}"))).find(|path| !path.exists());
+    let free = free.unwrap_or_else(|| dir.with_extension("old"));
+    tracing::warn!(from = %dir.display(), to = %free.display(), "moved the files of an earlier import away");
+    std::fs::rename(dir, &free).map_err(|source| EtcdDirError::Io { path: dir.to_owned(), source })
+}
+
+fn read_applied_index(reader: &Reader<File>) -> Result<u64, bolt::ReadError> {
+    let row = pairs(reader, rows::META)?.into_iter().find(|(key, _)| *key == rows::CONSISTENT_INDEX);
+    Ok(row.and_then(|(_, value)| value.first_chunk().copied()).map_or(0, u64::from_be_bytes))
 }
 
 /// Key-value pairs of a small bucket. Empty if the bucket is missing.

@@ -15,6 +15,22 @@ use std::{
 
 pub(crate) use rows::ROWS;
 
+/// Switches of etcd's first releases that it still accepts, with any value. Source: etcd etcdmain/config.go `ignored`.
+const RETIRED: &[&str] = &[
+    "cluster-active-size",
+    "cluster-remove-delay",
+    "cluster-sync-interval",
+    "force",
+    "max-result-buffer",
+    "max-retry-attempts",
+    "peer-election-timeout",
+    "peer-heartbeat-interval",
+    "retry-interval",
+    "snapshot",
+    "v",
+    "vv",
+];
+
 /// Whether a flag takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -82,6 +98,7 @@ pub struct Flags {
     spellings: BTreeMap<&'static str, String>,
     /// Warnings to print once logging is set up.
     pub warnings: Vec<String>,
+    pub(crate) is_from_file: bool,
     pub help: bool,
     pub version: bool,
 }
@@ -115,6 +132,7 @@ impl Flags {
         let path = flags.value("config-file").to_owned();
         if !path.is_empty() && !flags.help && !flags.version {
             flags = file::read(Path::new(&path))?;
+            flags.is_from_file = true;
             flags.warnings.push(format!(
                 "settings come from {path}; other flags and environment variables are ignored"
             ));
@@ -138,9 +156,13 @@ impl Flags {
                 None => (body, None),
             };
             match name {
+                "" if argument == "--" && arguments.next().is_none() => break,
                 "" => return Err(FlagError::Stray(argument)),
                 "h" | "help" => self.help = true,
                 "version" => self.version = inline.as_deref() != Some("false"),
+                _ if RETIRED.contains(&name) => {
+                    self.warnings.push(format!("--{name} has no effect on this store"))
+                }
                 _ => {
                     let row = find(name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
                     let value = match (inline, row.kind) {
@@ -220,10 +242,22 @@ impl Flags {
                     self.warnings.push(format!("--{name} has less effect on this store: {}", row.help))
                 }
                 Support::Ignored => self.warnings.push(format!("--{name} has no effect on this store")),
+                Support::Missing
+                    if name.starts_with("discovery") && crate::etcd_dir::has_data(&self.data_dir()) =>
+                {
+                    self.warnings.push(format!("--{name} has no effect on a member with data"));
+                }
                 Support::Missing => return Err(FlagError::Missing(row.name)),
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        match self.value("data-dir") {
+            "" => PathBuf::from(format!("{}.etcd", self.value("name"))),
+            given => PathBuf::from(given),
+        }
     }
 
     /// Whether the flag was given on the command line or in the environment.

@@ -46,6 +46,8 @@ pub mod proxy;
 mod queue;
 #[doc(hidden)]
 pub mod recovery;
+#[doc(hidden)]
+pub mod restored;
 mod serve;
 mod services;
 mod serving;

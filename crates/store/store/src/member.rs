@@ -10,6 +10,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use futures_util::future::BoxFuture;
 use replica::{Handle, PeerTls};
 use supervise::Tasks;
+use tokio::net::TcpSocket;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -93,9 +94,9 @@ async fn start_unboxed(
     let peer_tls = peer_tls(&config)?;
     let listeners = listen(&config).await?;
     let client_urls: Vec<Url> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
-    let from_etcd = etcd_dir::resolve_data_dir(&mut config, &shutdown).await?;
+    etcd_dir::resolve_data_dir(&mut config, &shutdown).await?;
     bootstrap::run_discovery(&mut config, &shutdown).await?;
-    let Bootstrap { identity, members } = bootstrap::bootstrap(&config, peer_tls.as_ref(), from_etcd).await?;
+    let Bootstrap { identity, members } = bootstrap::bootstrap(&mut config, peer_tls.as_ref()).await?;
     let mut peer_addresses: Vec<SocketAddr> = Vec::new();
     let mut peer_files: Vec<PathBuf> = Vec::new();
     for url in &config.listen_peer_urls {
@@ -104,12 +105,20 @@ async fn start_unboxed(
             None => peer_addresses.push(serve::resolve(url).await?),
         }
     }
+    check_peer_ports(&config, &peer_addresses)?;
 
+    let listed_members = members.len();
     let mut replica = replica_config(&config, Bootstrap { identity, members }, peer_tls);
     replica.listen_peer_urls = peer_addresses;
     replica.listen_peer_files = peer_files;
     // The replica gets a token of its own, because it must outlive the running requests after `shutdown`.
     let handle = replica::start(replica, CancellationToken::new()).await?;
+    if listed_members > 1 && handle.members().iter().map(|member| member.id).eq([identity.member_id]) {
+        tracing::warn!(
+            "the data directory belongs to a single-member cluster, so the other members in --initial-cluster are \
+             ignored. To restore several members as one cluster, pass --initial-cluster to `snapshot restore`"
+        );
+    }
 
     let past = match Past::start(handle.clone(), backup) {
         Ok(past) => past,
@@ -131,6 +140,26 @@ async fn start_unboxed(
         "member started"
     );
     Ok(Store { internals, services, client_urls, shutdown, background, ports })
+}
+
+/// Fails a first start with a wrong peer address before that address determines the ids in the data directory.
+fn check_peer_ports(config: &Config, addresses: &[SocketAddr]) -> Result<(), replica::StartError> {
+    if !config.surroundings.has_sockets()
+        || config.socket_options.reuse_port
+        || etcd_dir::has_data(&config.data_dir)
+    {
+        return Ok(());
+    }
+    for &addr in addresses {
+        // The socket does not listen, so peers do not take the member for a running one.
+        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+        let bound = socket.and_then(|socket| socket.set_reuseaddr(true).and_then(|()| socket.bind(addr)));
+        bound.map_err(|source| match source.kind() {
+            std::io::ErrorKind::AddrInUse => replica::StartError::PortInUse { addr },
+            _ => replica::StartError::Listen { addr, source },
+        })?;
+    }
+    Ok(())
 }
 
 /// Without the addresses to listen on.

@@ -74,7 +74,12 @@ impl FromStr for Url {
     type Err = UrlError;
 
     fn from_str(text: &str) -> Result<Url, UrlError> {
-        let (tls, rest) = match text.trim().split_once("://") {
+        // Go also reads `unix:/path` as the path of a socket file.
+        let short = text
+            .trim()
+            .split_once(':')
+            .filter(|(scheme, path)| scheme.starts_with("unix") && path.starts_with('/'));
+        let (tls, rest) = match text.trim().split_once("://").or(short) {
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
             Some((scheme @ ("unix" | "unixs"), path)) => {

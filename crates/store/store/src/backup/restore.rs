@@ -10,6 +10,7 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
+    time::Instant,
 };
 
 use bolt::{Entry, Reader};
@@ -21,7 +22,7 @@ use sha2::{Digest, Sha256};
 use super::rows::{self, RowError};
 use crate::{
     bootstrap,
-    config::{Config, ConfigError},
+    config::{Config, ConfigError, resolve_alike},
     url::{Url, UrlError},
 };
 
@@ -160,7 +161,7 @@ fn config(options: &Options) -> Result<Config, RestoreError> {
         let (name, url) = entry.split_once('=').ok_or_else(|| RestoreError::Cluster(entry.to_owned()))?;
         config.initial_cluster.push((name.trim().to_owned(), url.parse()?));
     }
-    config.check_cluster()?;
+    config.check_cluster(|one, other| resolve_alike(one, other, Instant::now()))?;
     Ok(config)
 }
 

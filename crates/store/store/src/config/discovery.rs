@@ -11,7 +11,7 @@ use super::{
 use crate::flags::Flags;
 
 /// What etcd's sample configuration file has for `initial-cluster`. As in etcd, it does not conflict with discovery.
-const INITIAL_CLUSTER_DEFAULT: &str = "default=http://localhost:2380";
+pub(super) const INITIAL_CLUSTER_DEFAULT: &str = "default=http://localhost:2380";
 
 /// Where a member without data finds the first members, instead of `initial_cluster`.
 #[derive(Debug, Clone)]

@@ -6,7 +6,7 @@ use std::{path::PathBuf, time::Duration};
 
 use super::{
     ConfigError,
-    parse::{duration, invalid, number},
+    parse::{duration, invalid, nonzero_or, number},
 };
 use crate::flags::Flags;
 
@@ -84,7 +84,10 @@ impl Operations {
             lease_checkpoint_interval: Some(LEASE_CHECKPOINT_INTERVAL).filter(|_| checkpoints),
             wal_dir: Some(wal_dir).filter(|path| !path.is_empty()).map(PathBuf::from),
             state_compression: flags.is_on("state-compression"),
-            compaction_batch_limit: number::<usize>(flags, "compaction-batch-limit")?.max(1),
+            compaction_batch_limit: nonzero_or(
+                number(flags, "compaction-batch-limit")?,
+                Operations::default().compaction_batch_limit,
+            ),
             compaction_sleep_interval: duration(flags, "compaction-sleep-interval")?,
             snapshot_catchup_entries: number(flags, "snapshot-catchup-entries")?,
             warning_apply_duration: duration(flags, "warning-apply-duration")?,

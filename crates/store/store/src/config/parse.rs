@@ -3,10 +3,11 @@
 //! Not here: certificates (tls_flags.rs), recovery and corruption checks (operations.rs), rules that involve several
 //! settings (`Config::check`).
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     AutoCompaction, ClusterState, Config, ConfigError, Discovery, Operations, TlsVersions,
+    discovery::INITIAL_CLUSTER_DEFAULT,
     suites::parse_suites,
     tls_flags::{CLIENT, PEER, tls_files},
 };
@@ -19,12 +20,7 @@ use crate::{
 impl Config {
     /// Parses and validates flags.
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
-        let name = flags.value("name").to_owned();
-        let data_dir = match flags.value("data-dir") {
-            "" => PathBuf::from(format!("{name}.etcd")),
-            given => PathBuf::from(given),
-        };
-        let mut config = Config::new(name, data_dir);
+        let mut config = Config::new(flags.value("name"), flags.data_dir());
         config.read_urls(flags)?;
         config.read_cluster(flags)?;
         config.read_security(flags)?;
@@ -35,7 +31,7 @@ impl Config {
     }
 
     fn read_urls(&mut self, flags: &Flags) -> Result<(), ConfigError> {
-        if flags.given("listen-client-urls") && !flags.given("advertise-client-urls") {
+        if flags.given("listen-client-urls") && !flags.given("advertise-client-urls") && !flags.is_from_file {
             return Err(ConfigError::NoAdvertisedUrl);
         }
         self.listen_client_urls = urls(flags, "listen-client-urls")?;
@@ -50,12 +46,22 @@ impl Config {
 
     fn read_cluster(&mut self, flags: &Flags) -> Result<(), ConfigError> {
         self.discovery = Discovery::from_flags(flags)?;
-        let listed = if self.discovery.is_some() { "" } else { flags.value("initial-cluster") };
-        for entry in listed.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-            let wrong = || ConfigError::ClusterEntry(entry.to_owned());
-            let (name, url) = entry.split_once('=').ok_or_else(wrong)?;
-            let url = url.parse().map_err(|error| invalid("initial-cluster", url, error))?;
-            self.initial_cluster.push((name.trim().to_owned(), url));
+        let listed = flags.value("initial-cluster");
+        // As in etcd, the default value stands for this member, whatever its name is.
+        if self.discovery.is_none() && (listed != INITIAL_CLUSTER_DEFAULT || self.name == "default") {
+            match parse_cluster(listed) {
+                Ok(members) => self.initial_cluster = members,
+                Err(error) if crate::etcd_dir::has_data(&self.data_dir) => {
+                    tracing::warn!(%error, "ignoring an invalid --initial-cluster, because the member has data");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // etcd then advertises the address of the default route, which has to be the listed one.
+        let own = self.listed_peer_urls();
+        let listens_everywhere = self.listen_peer_urls.first().and_then(Url::host) == Some("0.0.0.0");
+        if listens_everywhere && !flags.given("initial-advertise-peer-urls") && !own.is_empty() {
+            self.initial_advertise_peer_urls = own;
         }
         self.initial_cluster_state = match flags.value("initial-cluster-state") {
             "new" => ClusterState::New,
@@ -80,7 +86,10 @@ impl Config {
         self.cors_origins = names(flags.value("cors"));
         self.allowed_hosts = names(flags.value("host-whitelist"));
         self.self_signed_validity_years = number(flags, "self-signed-cert-validity")?;
-        if self.self_signed_validity_years == 0 {
+        if flags.is_from_file {
+            self.self_signed_validity_years = self.self_signed_validity_years.max(1);
+        }
+        if self.self_signed_validity_years == 0 && (self.client_auto_tls || self.peer_auto_tls) {
             return Err(invalid("self-signed-cert-validity", "0", "must be at least 1"));
         }
         self.tls_rules.cipher_suites = parse_suites(flags.value("cipher-suites"))
@@ -105,18 +114,21 @@ impl Config {
             })?)),
             (kind, _) => return Err(invalid("auth-token", kind, JwtError::Options)),
         };
-        self.bcrypt_cost = number(flags, "bcrypt-cost")?;
-        if !(4..=31).contains(&self.bcrypt_cost) {
-            return Err(invalid("bcrypt-cost", flags.value("bcrypt-cost"), "must be 4 to 31"));
+        match number(flags, "bcrypt-cost")? {
+            cost @ 4..=31 => self.bcrypt_cost = cost,
+            cost => {
+                tracing::warn!("--bcrypt-cost={cost} is not between 4 and 31; using {}", self.bcrypt_cost)
+            }
         }
-        self.auth_token_ttl = Duration::from_secs(number(flags, "auth-token-ttl")?);
+        self.auth_token_ttl =
+            nonzero_or(Duration::from_secs(number(flags, "auth-token-ttl")?), self.auth_token_ttl);
         Ok(())
     }
 
     fn read_limits(&mut self, flags: &Flags) -> Result<(), ConfigError> {
         self.heartbeat_interval_ms = number(flags, "heartbeat-interval")?;
         self.election_timeout_ms = number(flags, "election-timeout")?;
-        self.snapshot_count = number(flags, "snapshot-count")?;
+        self.snapshot_count = nonzero_or(number(flags, "snapshot-count")?, self.snapshot_count);
         self.fsync = !flags.is_on("unsafe-no-fsync");
         self.quota_backend_bytes = number(flags, "quota-backend-bytes")?;
         self.memory_budget_bytes = number(flags, "memory-budget-bytes")?;
@@ -127,20 +139,25 @@ impl Config {
         self.watches_max = number(flags, "max-watches")?;
         self.txn_operations_max = number(flags, "max-txn-ops")?;
         self.request_size_bytes_max = number(flags, "max-request-bytes")?;
-        self.concurrent_streams_max = number(flags, "max-concurrent-streams")?;
+        self.concurrent_streams_max = nonzero_or(number(flags, "max-concurrent-streams")?, u32::MAX);
         self.keepalive_min_time = duration(flags, "grpc-keepalive-min-time")?;
         self.keepalive_interval =
             Some(duration(flags, "grpc-keepalive-interval")?).filter(|time| !time.is_zero());
-        self.keepalive_timeout = duration(flags, "grpc-keepalive-timeout")?;
+        self.keepalive_timeout =
+            nonzero_or(duration(flags, "grpc-keepalive-timeout")?, self.keepalive_timeout);
         self.watch_progress_interval =
-            duration(flags, "watch-progress-notify-interval")?.max(Duration::from_millis(100));
+            nonzero_or(duration(flags, "watch-progress-notify-interval")?, self.watch_progress_interval)
+                .max(Duration::from_millis(100));
         self.auto_compaction = auto_compaction(flags)?;
         self.debug = flags.is_on("enable-pprof");
         self.gateway = flags.is_on("enable-grpc-gateway");
         self.metrics_extensive = match flags.value("metrics") {
             "basic" => false,
             "extensive" => true,
-            other => return Err(invalid("metrics", other, "want basic or extensive")),
+            other => {
+                tracing::warn!("--metrics={other} is neither basic nor extensive; using basic");
+                false
+            }
         };
         Ok(())
     }
@@ -150,8 +167,26 @@ pub(super) fn invalid(name: &'static str, value: &str, reason: impl ToString) ->
     ConfigError::Value { name, value: value.to_owned(), reason: reason.to_string() }
 }
 
+/// As in etcd, a repeated URL counts once. Each port 0 stands for another port.
 fn urls(flags: &Flags, name: &'static str) -> Result<Vec<Url>, ConfigError> {
-    Url::parse_list(flags.value(name)).map_err(|error: UrlError| invalid(name, flags.value(name), error))
+    let mut urls = Url::parse_list(flags.value(name))
+        .map_err(|error: UrlError| invalid(name, flags.value(name), error))?;
+    let mut seen = BTreeSet::new();
+    urls.retain(|url| url.port() == Some(0) || seen.insert(url.clone()));
+    Ok(urls)
+}
+
+fn parse_cluster(text: &str) -> Result<Vec<(String, Url)>, ConfigError> {
+    let parse = |entry: &String| {
+        let (name, url) = entry.split_once('=').ok_or_else(|| ConfigError::ClusterEntry(entry.clone()))?;
+        Ok((name.trim().to_owned(), url.parse().map_err(|error| invalid("initial-cluster", url, error))?))
+    };
+    names(text).iter().map(parse).collect()
+}
+
+/// etcd replaces a zero in many settings with their default.
+pub(super) fn nonzero_or<T: Default + PartialEq>(value: T, default: T) -> T {
+    if value == T::default() { default } else { value }
 }
 
 /// Splits a comma-separated list.
@@ -159,8 +194,17 @@ pub(super) fn names(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn number<T: std::str::FromStr>(flags: &Flags, name: &'static str) -> Result<T, ConfigError> {
-    flags.value(name).parse().map_err(|_| invalid(name, flags.value(name), "parse error"))
+/// Accepts Go's prefixes and underscores. A leading zero alone does not mean octal.
+pub(super) fn number<T: TryFrom<i128>>(flags: &Flags, name: &'static str) -> Result<T, ConfigError> {
+    let text = flags.value(name).replace('_', "").to_ascii_lowercase();
+    let (digits, radix) = match text.split_at_checked(2) {
+        Some(("0x", digits)) => (digits, 16),
+        Some(("0o", digits)) => (digits, 8),
+        Some(("0b", digits)) => (digits, 2),
+        _ => (text.as_str(), 10),
+    };
+    let number = i128::from_str_radix(digits, radix).ok().and_then(|number| T::try_from(number).ok());
+    number.ok_or_else(|| invalid(name, flags.value(name), "parse error"))
 }
 
 pub(super) fn duration(flags: &Flags, name: &'static str) -> Result<Duration, ConfigError> {
@@ -169,7 +213,10 @@ pub(super) fn duration(flags: &Flags, name: &'static str) -> Result<Duration, Co
 
 /// As in etcd, a bare number means hours in periodic mode and revisions in revision mode.
 fn auto_compaction(flags: &Flags) -> Result<AutoCompaction, ConfigError> {
-    let retention = flags.value("auto-compaction-retention");
+    let retention = match flags.value("auto-compaction-retention") {
+        "" => "0",
+        given => given,
+    };
     let wrong = || invalid("auto-compaction-retention", retention, "parse error");
     match flags.value("auto-compaction-mode") {
         "periodic" => {
@@ -179,10 +226,17 @@ fn auto_compaction(flags: &Flags) -> Result<AutoCompaction, ConfigError> {
             };
             Ok(if time.is_zero() { AutoCompaction::Off } else { AutoCompaction::Periodic(time) })
         }
-        "revision" => match retention.parse::<i64>().map_err(|_| wrong())? {
-            0 => Ok(AutoCompaction::Off),
-            revisions if revisions > 0 => Ok(AutoCompaction::Revision(revisions)),
-            _ => Err(wrong()),
+        "revision" => match retention.parse::<i64>() {
+            Ok(0) => Ok(AutoCompaction::Off),
+            Ok(revisions @ 1..) => Ok(AutoCompaction::Revision(revisions)),
+            _ => {
+                // etcd keeps one revision for each nanosecond, which no store reaches.
+                duration::parse(retention).map_err(|_| wrong())?;
+                tracing::warn!(
+                    "--auto-compaction-retention={retention} is not a number of revisions; nothing is compacted"
+                );
+                Ok(AutoCompaction::Off)
+            }
         },
         other => Err(ConfigError::CompactionMode(other.to_owned())),
     }
@@ -190,7 +244,7 @@ fn auto_compaction(flags: &Flags) -> Result<AutoCompaction, ConfigError> {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsString;
+    use std::{ffi::OsString, path::PathBuf};
 
     use super::*;
     use crate::config::QUOTA_BYTES_DEFAULT;
@@ -225,7 +279,7 @@ mod tests {
                 "peer-client-cert-file and peer-client-key-file must be given together",
             ),
             (
-                "--client-cert-auth",
+                "--cert-file c --key-file k --client-cert-auth",
                 "--client-cert-auth needs --trusted-ca-file, the CA to verify certificates with",
             ),
             (
@@ -249,7 +303,7 @@ mod tests {
                 "invalid value \"X\" for flag -cipher-suites: unexpected TLS cipher suite \"X\"",
             ),
             (
-                "--self-signed-cert-validity=0",
+                "--auto-tls --self-signed-cert-validity=0",
                 "invalid value \"0\" for flag -self-signed-cert-validity: must be at least 1",
             ),
             (
@@ -292,6 +346,25 @@ mod tests {
         assert_eq!(peer.crl_file, Some(PathBuf::from("r")));
         assert_eq!(peer.allowed_common_names, ["one", "two"]);
         assert_eq!(config.tls_rules.cipher_suites.len(), 1);
+    }
+
+    #[test]
+    fn zero_means_the_default() {
+        let zeroes = config(
+            "--snapshot-count=0 --auth-token-ttl=0 --bcrypt-cost=0 --max-concurrent-streams=0 \
+             --grpc-keepalive-timeout=0 --watch-progress-notify-interval=0 --compaction-batch-limit=0",
+        );
+        let read = |config: Config| {
+            let times = [config.auth_token_ttl, config.keepalive_timeout, config.watch_progress_interval];
+            (
+                times,
+                config.snapshot_count,
+                config.bcrypt_cost,
+                config.concurrent_streams_max,
+                config.operations,
+            )
+        };
+        assert_eq!(read(zeroes.unwrap()), read(config("").unwrap()));
     }
 
     #[test]

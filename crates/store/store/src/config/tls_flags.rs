@@ -79,8 +79,9 @@ pub(super) fn tls_files(flags: &Flags, flag_names: TlsFlagNames) -> Result<Optio
     };
     let (cert_file, key_file) = match (flags.value(cert), flags.value(key)) {
         ("", "") if flags.is_on(auto) => return Ok(None),
-        ("", "") if flags.is_on(auth) && trusted_ca_file.is_none() => {
-            return Err(ConfigError::NoAuthority { auth, authority });
+        ("", "") if flags.is_on(auth) => {
+            tracing::warn!("--{auth} has no effect without --{cert}: connections are not authenticated");
+            return Ok(None);
         }
         ("", "") => return Ok(None),
         ("", _) | (_, "") => return Err(ConfigError::HalfKeyPair { cert, key }),

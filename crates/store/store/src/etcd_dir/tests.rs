@@ -221,8 +221,8 @@ async fn each_member_of_a_restored_cluster_can_be_imported() {
     founded(&members).save(folder.path(), FIRST_FILE);
     database(folder.path(), 2, &members);
     let mut config = Config::new("one", folder.path());
-    let found = super::resolve_data_dir(&mut config, &CancellationToken::new()).await.unwrap();
-    assert!(found && config.data_dir.join("member/identity").exists());
+    super::resolve_data_dir(&mut config, &CancellationToken::new()).await.unwrap();
+    assert!(config.data_dir.join("member/identity").exists());
 }
 
 #[tokio::test]

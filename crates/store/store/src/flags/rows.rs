@@ -64,6 +64,8 @@ rows! {
     Value Honoured "auto-compaction-mode" "periodic" "periodic (a duration) or revision (a count).";
     Switch Honoured "force-new-cluster" "false" "Start a cluster of one from this member's data.";
     Switch Ignored "enable-v2" "false" "The v2 API.";
+    Value Ignored "enable-v2v3" "" "Prefix of the emulated v2 API.";
+    Switch Ignored "next-cluster-version-compatible" "false" "Lets etcd 3.4 join a cluster of 3.5.";
     Value Ignored "v2-deprecation" "not-yet" "Phase of the v2 API's end.";
     Value Honoured "max-learners" "1" "Most learners at a time.";
     Value Honoured "feature-gates" "" "Switches of experimental features: Name=true,Other=false.";
@@ -132,6 +134,8 @@ rows! {
     Value Honoured "log-format" "json" "json or console.";
     Value Honoured "log-level" "info" "debug, info, warn, error, panic or fatal.";
     Switch Ignored "debug" "false" "Former name of --log-level=debug.";
+    Value Ignored "log-output" "default" "Former name of --log-outputs.";
+    Value Ignored "log-package-levels" "" "Log levels of the Go packages of etcd 3.4.";
     Switch Ignored "enable-log-rotation" "false" "Rotate log files.";
     Value Ignored "log-rotation-config-json" "" "How to rotate.";
     Switch Honoured "enable-distributed-tracing" "false" "Send a span for each call to an OpenTelemetry collector.";

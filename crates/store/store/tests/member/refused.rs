@@ -64,14 +64,15 @@ async fn certificates_that_cannot_be_used_are_named() {
 }
 
 #[tokio::test]
-async fn a_data_directory_of_another_cluster_is_left_alone() {
+async fn initial_flags_are_checked_only_without_data() {
     let member = Member::start().await;
     member.put("k", "v").await;
     let (mut config, folder) = member.stop_and_keep().await;
     config.initial_cluster_token = "another".to_owned();
-    let text = refusal(config.clone()).await;
-    assert!(text.starts_with("data directory ") && text.contains("belongs to member"), "{text}");
-    config.initial_cluster_token = "etcd-cluster".to_owned();
+    config.initial_cluster = vec![("stranger".to_owned(), "http://127.0.0.1:1".parse().unwrap())];
+    let text = refusal(Config { data_dir: folder.path().join("empty"), ..config.clone() }).await;
+    assert!(text.starts_with("couldn't find local name"), "{text}");
+
     let member = Member::run(config, folder, None).await;
     assert!(member.get("k").await.is_some());
     member.stop().await;
