@@ -359,6 +359,9 @@ pub(crate) struct MemberProcess {
     pub(crate) peer: SocketAddr,
     #[arg(long, hide = true, required = false)]
     pub(crate) initial_cluster: String,
+    /// The cluster starts from a snapshot, so a member without data joins it
+    #[arg(long, hide = true)]
+    pub(crate) restored: bool,
     #[arg(long, hide = true, default_value_t = Release::DEFAULT)]
     pub(crate) emulated_version: Release,
     #[arg(long, hide = true, default_value_t = 0)]

@@ -92,7 +92,7 @@ impl StoreBuilder {
     }
 
     async fn run(self, context: Context<Started>) -> anyhow::Result<()> {
-        let store = member::open_store(self.config(&context)?, None, &context.stop).await?;
+        let store = store::start(self.config(&context)?, context.stop.clone()).await?;
         let url = store.client_urls().first().map(ToString::to_string).unwrap_or_default();
         let (ready, is_ready) = watch::channel(false);
         // Fails only if the start was given up, which also stops the member.

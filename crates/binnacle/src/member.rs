@@ -24,6 +24,7 @@ use machines::changes::Changes;
 use machines::roster::Roster;
 use machines::service::{OwnStore, Service, Setup};
 use pki::Pki;
+use store::restored;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -33,8 +34,8 @@ use self::clients::{follow_controllers, follow_scheduler};
 pub(crate) use self::clients::{local_client, run_controllers};
 pub(crate) use self::live::{Live, RELOAD_TIME};
 pub(crate) use self::settings::{Plan, local_store, store_settings, store_tls};
+pub(crate) use self::store_thread::Unfit;
 use self::store_thread::{StoreThread, start_store};
-pub(crate) use self::store_thread::{Unfit, open_store};
 use self::workers::Workers;
 use crate::cli::MemberProcess;
 use crate::config_file::Parts;
@@ -79,12 +80,13 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         is_durable: true,
         backup: crate::member::past::remembered(&pki)?,
         advertised: None,
-        has_joined: false,
+        has_joined: options.restored,
         is_only_member: false,
         encrypts_secrets: false,
         parts: Parts::of(options.emulated_version),
         rehearsal: Default::default(),
     };
+    refuse_other_cluster(&plan)?;
     let member = Running::start(Arc::new(plan), &pki, &options.dir, stop.token()).await?;
     member.live.service.changes.refuse();
     if !stop.token().is_cancelled() {
@@ -95,6 +97,22 @@ pub(crate) async fn run(options: MemberProcess) -> Result<()> {
         () = member.ended.cancelled() => {}
     }
     member.stop().await
+}
+
+/// The store would serve the data of another cluster, and the kubeconfig's contexts would then disagree.
+fn refuse_other_cluster(plan: &Plan) -> Result<()> {
+    let config = &plan.parts.store;
+    if plan.is_alone() || restored::inspect(&plan.data_dir, None)? == restored::Contents::Restored {
+        return Ok(());
+    }
+    let own = restored::derive_identity(&plan.name, &plan.initial_cluster, &config.initial_cluster_token)?;
+    let stored = replica::stored_identity(&*config.surroundings.disk, &plan.data_dir)?;
+    ensure!(
+        stored.is_none_or(|stored| stored.cluster_id == own.cluster_id || stored.member_id == own.member_id),
+        "{} holds the data of another cluster; move it away, and the member gets the data of the others",
+        plan.data_dir.display()
+    );
+    Ok(())
 }
 
 /// A running member.

@@ -4,6 +4,8 @@
 //! after `kill -9`. A member that ends by itself is restarted after a pause. If a member fails at the first start,
 //! the command ends with the member's error message. Not here: what a member runs (member.rs).
 
+mod restored;
+
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -72,6 +74,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     settings.name = options.background.name.clone().or(settings.name);
     folder.remember(&settings)?;
     let plans = ports.plans(folder.path());
+    let is_restored = restored::prepare(folder.path(), &plans)?;
     let pki_dir = folder.path().join("pki");
     let pki = std::sync::Arc::new(Pki::open_or_create(&pki_dir)?);
     let backup = crate::member::past::choose(&options.backup, &folder, &pki)?;
@@ -85,6 +88,7 @@ pub(crate) async fn run(options: LocalCluster) -> Result<()> {
     let launcher = Launcher {
         program: std::env::current_exe().context("cannot find the running program")?,
         pki_dir,
+        is_restored,
         initial_cluster: plans
             .iter()
             .map(|plan| format!("{}=http://{}", plan.name, plan.peer))
@@ -211,6 +215,7 @@ impl Ports {
 struct Launcher {
     program: PathBuf,
     pki_dir: PathBuf,
+    is_restored: bool,
     initial_cluster: String,
     nodes: u32,
     service_ranges: ServiceRanges,
@@ -245,6 +250,7 @@ impl Launcher {
             .args(["--store", &plan.store.to_string()])
             .args(["--peer", &plan.peer.to_string()])
             .args(["--initial-cluster", &self.initial_cluster])
+            .args(self.is_restored.then_some("--restored"))
             .args(["--nodes", &self.nodes.to_string()])
             .args(["--service-cluster-ip-range", &self.service_ranges.to_string()])
             .arg(format!("--controllers={}", self.controllers))

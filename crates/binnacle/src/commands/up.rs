@@ -184,6 +184,7 @@ pub(crate) async fn start(options: &Up, is_durable: bool, stop: CancellationToke
     }
     if let Some(record) = &known {
         checks::check(record, &folder, &parts, &peer_url)?;
+        checks::restore_token(record).clone_into(&mut parts.store.initial_cluster_token);
     }
 
     // No kubelet joins a temporary cluster, and tests expect the same addresses on every machine.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use futures_util::FutureExt as _;
 use machines::roster::Roster;
 use replica::{DiscoverError, FatalReason};
-use store::{BootstrapError, StartError};
+use store::{BootstrapError, StartError, restored};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -68,8 +68,13 @@ fn run_store(
 ) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async move {
-        let store = match open_patiently(&config, backup.as_ref(), &shutdown).await {
-            Ok(store) => store,
+        let opening = async {
+            let is_restoring = config.initial_cluster.len() > 1
+                && restored::assign_members(config.clone(), shutdown.clone()).await.map_err(classify)?;
+            anyhow::Ok((open_patiently(&config, backup.as_ref(), &shutdown).await?, is_restoring))
+        };
+        let (store, is_restoring) = match opening.await {
+            Ok(opened) => opened,
             Err(error) => {
                 drop(started.send(Err(error)));
                 return Ok(());
@@ -83,6 +88,9 @@ fn run_store(
             settled = membership::settle(&store, advertised_peer_url) => {
                 drop(started.send(settled.map(|()| Roster::of(&store))));
             }
+            error = detect_partial_restore(&config, handle.identity().cluster_id), if is_restoring => {
+                drop(started.send(Err(error)));
+            }
         }
 
         let Err(error) = store.stopped().await else { return Ok(()) };
@@ -94,21 +102,20 @@ fn run_store(
     })
 }
 
-pub(crate) async fn open_store(
-    mut config: store::Config,
-    backup: Option<backup::Settings>,
-    shutdown: &CancellationToken,
-) -> Result<store::Store, StartError> {
-    match store::start_with_backup(config.clone(), backup.clone(), shutdown.clone()).await {
-        // Restored data, or data written with another peer port, belongs to a cluster with other ids. A single member
-        // continues with those ids.
-        Err(StartError::Bootstrap(BootstrapError::OtherCluster { .. }))
-            if config.initial_cluster.len() == 1 =>
-        {
-            config.initial_cluster_state = store::ClusterState::Existing;
-            store::start_with_backup(config, backup, shutdown.clone()).await
-        }
-        started => started,
+/// Returns an error once it is clear that the other members were not restored like this one.
+async fn detect_partial_restore(config: &store::Config, cluster_id: u64) -> anyhow::Error {
+    warn!(
+        "this member was restored from a snapshot, and waits for a majority. Start the other members with the same \
+         snapshot or without data. If they are lost, stop this member and run `binnacle recover`"
+    );
+    match restored::wait_for_other_cluster(config, cluster_id).await {
+        Ok(other) => Unfit::Data(format!(
+            "{} holds other data than the running member {other}: it was restored from a snapshot. To restore the \
+             whole cluster, stop all members first, and restore the same snapshot on each",
+            config.data_dir.display()
+        ))
+        .into(),
+        Err(error) => error.into(),
     }
 }
 
@@ -120,7 +127,7 @@ async fn open_patiently(
 ) -> Result<store::Store> {
     let mut attempts = 0;
     loop {
-        match open_store(config.clone(), backup.cloned(), shutdown).await {
+        match store::start_with_backup(config.clone(), backup.cloned(), shutdown.clone()).await {
             Err(StartError::Bootstrap(BootstrapError::Discover(DiscoverError::NoAnswer {
                 last, ..
             }))) if !shutdown.is_cancelled() => {

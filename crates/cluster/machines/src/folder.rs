@@ -27,6 +27,7 @@ use anyhow::{Context, Result, bail};
 use apimachinery::cidr::{Range, ServiceRanges};
 use durable::Durability;
 use serde::{Deserialize, Serialize};
+use store::restored;
 use terminal::{program, quoted_path};
 
 use crate::network;
@@ -190,7 +191,7 @@ fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
             path.display(),
             program()
         ),
-        Layout::Cluster if single => bail!(
+        Layout::Cluster if single && !is_new_restore(path) => bail!(
             "{} holds a single member; go on with it: {} up --dir {dir}, or choose another folder with --dir",
             path.display(),
             program()
@@ -201,6 +202,13 @@ fn refuse_other_layout(path: &Path, layout: Layout) -> Result<()> {
         ),
         Layout::Single | Layout::Cluster => Ok(()),
     }
+}
+
+/// Whether the directory is the output of `snapshot restore`, which neither command has started yet.
+fn is_new_restore(path: &Path) -> bool {
+    !path.join("data").exists()
+        && path.join("member").exists()
+        && restored::inspect(path, None).is_ok_and(|contents| contents == restored::Contents::Restored)
 }
 
 pub fn has_single_member(path: &Path) -> bool {

@@ -11,6 +11,7 @@ use machines::folder::{self, Folder};
 use machines::network::{self, Advertised, Host};
 use machines::record::Record;
 use replica::Lineage;
+use store::restored::{self, Contents};
 use tracing::warn;
 
 use super::{FOUNDER, joining};
@@ -86,14 +87,29 @@ pub(super) fn check(record: &Record, folder: &Folder, parts: &Parts, peer_url: &
     }
 }
 
-/// True also without data, and before the first record.
+/// Returns the cluster token for restored data. All members know the same lineage, and each restore begins another.
+/// So a member that is restored alone never gets the ids of the running cluster, whose votes it has forgotten.
+pub(super) fn restore_token(record: &Record) -> &str {
+    &record.lineage
+}
+
+/// True also without data, before the first record, and for a restored snapshot, which gets the record's members.
 fn has_own_data(record: &Record, folder: &Folder, parts: &Parts) -> Result<bool> {
     let disk = &*parts.store.surroundings.disk;
     let data_dir = store::own_data_dir(&folder.data_dir());
     let unreadable = |error: replica::StartError| Unfit::Data(error.to_string());
 
+    let wal_dir = parts.store.operations.wal_dir.as_deref();
+    if restored::inspect(&folder.data_dir(), wal_dir).map_err(unreadable)? == Contents::Restored {
+        return Ok(true);
+    }
+
     let identity = replica::stored_identity(disk, &data_dir).map_err(unreadable)?;
     let Some((identity, earlier)) = identity.zip(Lineage::parse(&record.lineage)) else { return Ok(true) };
+    // The record describes the earlier cluster until the restored one has served.
+    if identity == restored::derive_identity(&record.own.name, &record.members, restore_token(record))? {
+        return Ok(true);
+    }
     let lineage = replica::stored_lineage(disk, &data_dir).map_err(unreadable)?;
 
     // Peers refuse restored data that has the same ids.
