@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `kubeadm init`, `join --control-plane` and `reset` run our image in their static pods, as docs/guides/kubeadm.md says. Usage:
+# `kubeadm init`, `join --control-plane`, `upgrade` and `reset` run our image in their static pods, as docs/guides/kubeadm.md says. Usage:
 # static-pods.sh IMAGE FOLDER, where IMAGE is the folder that `cargo xtask dist` makes, and FOLDER has kubeadm, kubelet and
 # kubectl. node.sh says what it needs.
 # Ends with a non-zero status at the first thing that does not work.
@@ -13,13 +13,15 @@ if [ "${1:-}" != --inside ]; then
   in_new_machine "$0" "$(realpath "$1")"
 fi
 
-# The second machine runs inside the first, and gets its folder.
+# The other machines run inside the first, and get its folder, their name and their address.
 ours=$2 first=${3:-} script=$(realpath "$0")
 cd "$work"
 fail() { echo "static-pods: $*" >&2; tail -n 12 logs/*.log /var/log/pods/*/*/*.log >&2 || true; exit 1; }
 programs=(etcd kube-apiserver kube-controller-manager kube-scheduler)
+new_version=$(kubeadm version -o short)
+old_version=${new_version%.*}.0
 
-# usage: prepare NODE   Starts containerd with the image under four names.
+# usage: prepare NODE   Starts containerd with the image under four names, in both versions.
 prepare() {
   node=$1
   start_node
@@ -28,9 +30,11 @@ prepare() {
   rm -rf /etc/kubernetes
   tar -C "$ours" -c . | ctr --namespace k8s.io images import --base-name registry.example/binnacle - >/dev/null
   imported=$(ctr --namespace k8s.io images ls -q | grep /binnacle:)
-  images=$(kubeadm config images list --image-repository registry.example --kubernetes-version "$(kubeadm version -o short)" 2>logs/images.log)
+  images=$(for version in "$old_version" "$new_version"; do
+    kubeadm config images list --image-repository registry.example --kubernetes-version "$version" 2>logs/images.log
+  done | sort -u)
+  xargs ctr --namespace k8s.io images tag "$imported" <<<"$images" >/dev/null
   for program in "${programs[@]}"; do
-    ctr --namespace k8s.io images tag "$imported" "$(grep "/$program:" <<<"$images")" >/dev/null
     echo 'spec: {securityContext: {runAsUser: 0, runAsGroup: 0}}' >"patches/$program.yaml"
   done
 }
@@ -48,35 +52,47 @@ with_kubelet() {
   wait $kubeadm || fail "kubeadm $1 has failed"
 }
 
+run_kubeadm() { kubeadm "$@" >logs/kubeadm.log 2>&1 || fail "kubeadm $1 $2 has failed"; }
+
 if [ -n "$first" ]; then
-  told() { until [ -e "$first/$1" ]; do [ ! -e "$first/ended" ] || exit 1; sleep 0.2; done; }
-  prepare second
-  ip link add eth0 type veth peer name second netns /proc/self/fd/9
-  ip address add 192.168.8.2/24 dev eth0
+  prepare "$4"
+  ip link add eth0 type veth peer name "$node" netns /proc/self/fd/9
+  ip address add "$5/24" dev eth0
   ip link set eth0 up
   ip route add default dev eth0
-  touch "$first/prepared"
-  told join
-  read -ra join <"$first/join"
-  with_kubelet "${join[@]:1}" --patches patches --skip-phases preflight
-  touch "$first/joined"
-  told reset
-  kubeadm reset phase remove-etcd-member >logs/reset.log 2>&1 || fail "kubeadm reset has failed"
+  until [ -e "$first/ended" ]; do
+    if [ -e "$first/$node.command" ]; then
+      eval "$(<"$first/$node.command")"
+      rm "$first/$node.command"
+    fi
+    sleep 0.2
+  done
   exit
 fi
 
-step "two machines"
+# usage: on NODE LINE   Runs a line of this script on another machine, and waits for it.
+on() {
+  echo "$2" >command
+  mv command "$1.command"
+  while [ -e "$1.command" ]; do kill -0 "${machines[$1]}" 2>/dev/null || fail "on $1: ${2%% --*} has failed"; sleep 0.2; done
+}
+
+step "three machines"
 exec 9</proc/self/ns/net
-(KEEP='' in_new_machine "$script" "$ours" "$work") &
-second=$!
-trap 'touch ended; wait $second 2>/dev/null || true' EXIT
-second_has() { until [ -e "$1" ]; do kill -0 $second 2>/dev/null || fail "the second machine has failed"; sleep 0.2; done; }
+declare -A machines=()
+for machine in second=192.168.8.2 third=192.168.8.3; do
+  (KEEP='' in_new_machine "$script" "$ours" "$work" "${machine%=*}" "${machine#*=}") &
+  machines[${machine%=*}]=$!
+done
+trap 'touch ended; wait "${machines[@]}" 2>/dev/null || true' EXIT
 prepare first
-second_has prepared
 ip link add uplink type bridge
 ip address add 192.168.8.1/24 dev uplink
 ip link set uplink up
-ip link set second master uplink up
+for node in second third; do
+  on $node true
+  ip link set $node master uplink up
+done
 ip route add default dev uplink
 key=$(kubeadm certs certificate-key)
 cat >init.yaml <<END
@@ -91,7 +107,7 @@ skipPhases: [preflight, addon]
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: $(kubeadm version -o short)
+kubernetesVersion: $old_version
 imageRepository: registry.example
 controlPlaneEndpoint: 192.168.8.1:6443
 ---
@@ -105,32 +121,55 @@ with_kubelet init --config init.yaml --upload-certs
 export KUBECONFIG=/etc/kubernetes/admin.conf
 
 step "kubeadm join --control-plane"
-kubeadm token create --print-join-command --certificate-key "$key" >join.new
-mv join.new join
-second_has joined
-for pod in "${programs[@]/%/-first}" "${programs[@]/%/-second}"; do
-  # kubectl 1.34 heeds only the last --for.
-  for state in create condition=Ready; do
-    kubectl wait -n kube-system --for=$state "pod/$pod" --timeout=180s >/dev/null || fail "$pod is not ready"
-  done
+join=$(kubeadm token create --print-join-command --certificate-key "$key")
+for node in second third; do
+  on $node "with_kubelet ${join#kubeadm} --patches patches --skip-phases preflight"
 done
+wait_for_static_pods() {
+  for pod in "${programs[@]/%/-first}" "${programs[@]/%/-second}" "${programs[@]/%/-third}"; do
+    # kubectl 1.34 heeds only the last --for.
+    for state in create condition=Ready; do
+      kubectl wait -n kube-system --for=$state "pod/$pod" --timeout=180s >/dev/null || fail "$pod is not ready"
+    done
+  done
+}
+wait_for_static_pods
 members() {
   kubectl exec -n kube-system etcd-first -- binnacle ctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt \
     --cert /etc/kubernetes/pki/etcd/peer.crt --key /etc/kubernetes/pki/etcd/peer.key member list | grep -c ', started, .*, false$'
 }
-[ "$(members)" = 2 ] || fail "the store has not two voting members"
+[ "$(members)" = 3 ] || fail "the store does not have three voting members"
 
-step "a pod on each node, by way of the second API server"
+step "a pod on two nodes, by way of the second API server"
 kubectl taint node second node-role.kubernetes.io/control-plane- >/dev/null
 for node in first second; do
   kubectl --server https://192.168.8.2:6443 run "on-$node" --image "$name" --overrides "{\"spec\": {\"nodeSelector\": {\"kubernetes.io/hostname\": \"$node\"}}}" >/dev/null
   kubectl wait --for=condition=Ready "pod/on-$node" --timeout=180s >/dev/null || fail "no pod runs on $node"
 done
 
-step "kubeadm reset takes the second member out"
-touch reset
-wait $second || fail "the second machine has failed"
-[ "$(members)" = 1 ] || fail "the second member is left"
+step "kubeadm upgrade from $old_version to $new_version"
+# Preflight needs Kubernetes' pause image, and rejects a target two minor versions below the API server's.
+upgrade=(--patches patches --skip-phases 'preflight,addon')
+run_kubeadm upgrade apply "$new_version" --yes "${upgrade[@]}"
+for node in second third; do
+  step "kubeadm upgrade node on $node"
+  on $node "run_kubeadm upgrade node ${upgrade[*]}"
+done
+wait_for_static_pods
+kubectl get pods -n kube-system -o jsonpath='{range .items[*].spec.containers[0]}{.image} {.command}{"\n"}{end}' >upgraded
+[ "$(grep -c ":$new_version " upgraded)" = 9 ] || fail "some static pods have the old image"
+[ "$(grep -c '"--initial-cluster=[^,]*"' upgraded)" = 3 ] || fail "some members have the flags with which they joined"
+[ "$(members)" = 3 ] || fail "the upgrade has changed the members"
+for number in 1 2 3; do
+  kubectl --server "https://192.168.8.$number:6443" label pod on-first "seen-by-$number=yes" >/dev/null
+done
+kubectl get pods -l seen-by-1,seen-by-2,seen-by-3 -o name | grep -q on-first || fail "the API servers have different data"
+
+step "kubeadm reset takes the other members out"
+for node in third second; do
+  on $node "run_kubeadm reset phase remove-etcd-member"
+done
+[ "$(members)" = 1 ] || fail "a removed member is left"
 
 step "a Deployment"
 kubectl create deployment sleep --image "$name" --dry-run=client -o json |
