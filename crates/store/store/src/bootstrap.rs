@@ -12,9 +12,9 @@ use replica::{Identity, Member, PeerTls};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    StartError,
-    config::{ClusterState, Config, Discovery, resolve_alike},
+    config::{ClusterState, Config, ConfigError, Discovery, resolve_alike},
     discovery::{self, DiscoveryError},
+    layout,
     url::Url,
 };
 
@@ -70,29 +70,39 @@ pub(crate) async fn run_discovery(
     Ok(discovery::fill_in(config, has_identity, shutdown).await?)
 }
 
-/// Also corrects the settings in `config` that the data directory or the running cluster overrules.
-pub(crate) async fn bootstrap(config: &mut Config, tls: Option<&PeerTls>) -> Result<Bootstrap, StartError> {
+/// For a member without data, compares the advertised peer URLs with the listed ones by address, and takes the latter.
+pub(crate) async fn match_peer_urls(config: &mut Config) -> Result<(), ConfigError> {
+    let listed = config.listed_peer_urls();
+    if listed.is_empty() || listed == config.initial_advertise_peer_urls || layout::has_data(&config.data_dir)
+    {
+        return Ok(());
+    }
+
+    let (copy, deadline) = (config.clone(), Instant::now() + RESOLVE_TIME_MAX);
+    let check = move || copy.check_cluster(|one, other| resolve_alike(one, other, deadline));
+    let checked = config.surroundings.blocking(check).await;
+    // If the resolver's thread has failed, only equal URLs match.
+    checked.unwrap_or_else(|_| config.check_cluster(|_, _| false))?;
+    config.initial_advertise_peer_urls = listed;
+    Ok(())
+}
+
+/// Also corrects `config.initial_cluster_state` if the data directory overrules it.
+pub(crate) async fn bootstrap(
+    config: &mut Config,
+    tls: Option<&PeerTls>,
+) -> Result<Bootstrap, BootstrapError> {
     let listed = first_members(config);
-    let stored = replica::stored_identity(&*config.surroundings.disk, &config.data_dir);
-    if let Some(identity) = stored.map_err(BootstrapError::from)? {
+    if let Some(identity) = replica::stored_identity(&*config.surroundings.disk, &config.data_dir)? {
         // A member that has joined may have no log entry yet, and must not bootstrap the cluster in its flags.
         if listed.members.iter().all(|member| member.id != identity.member_id) {
             config.initial_cluster_state = ClusterState::Existing;
         }
         return Ok(Bootstrap { identity, members: listed.members });
     }
-
-    let own = config.listed_peer_urls();
-    if config.discovery.is_none() && !own.is_empty() && own != config.initial_advertise_peer_urls {
-        let (copy, deadline) = (config.clone(), Instant::now() + RESOLVE_TIME_MAX);
-        let check = move || copy.check_cluster(|one, other| resolve_alike(one, other, deadline));
-        let checked = config.surroundings.blocking(check).await;
-        checked.map_err(|panic| replica::StartError::Config(panic.to_string()))??;
-        config.initial_advertise_peer_urls = own;
-    }
     match config.initial_cluster_state {
         ClusterState::New => Ok(listed),
-        ClusterState::Existing => Ok(discover(config, tls).await?),
+        ClusterState::Existing => discover(config, tls).await,
     }
 }
 

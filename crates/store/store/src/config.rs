@@ -343,7 +343,7 @@ impl Config {
         }
         // Host names are resolved when the member bootstraps.
         match self.check_cluster(initial_cluster::may_resolve_alike) {
-            Err(_) if crate::etcd_dir::has_data(&self.data_dir) => Ok(()),
+            Err(_) if crate::layout::has_data(&self.data_dir) => Ok(()),
             checked => checked,
         }
     }

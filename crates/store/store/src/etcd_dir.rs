@@ -35,13 +35,13 @@ use crate::{
         rows,
     },
     config::Config,
+    layout::{OURS, etcd_database, has_own_restore, is_ours, own_data_dir},
     url::Url,
 };
 pub use log::LogError;
 use log::{Log, LogEnd};
 use members::Members;
 
-pub(crate) const OURS: &str = "binnacle";
 const MARK: &str = "imported";
 
 /// Why a member does not start on etcd's data directory. Each text says what to do.
@@ -96,30 +96,10 @@ fn next_step(error: &io::Error) -> &'static str {
     }
 }
 
-/// The directory of this member's own files, given the `--data-dir`.
-pub fn own_data_dir(data_dir: &Path) -> PathBuf {
-    let imported = data_dir.join(OURS);
-    if is_ours(&imported) && !has_own_restore(data_dir) { imported } else { data_dir.to_owned() }
-}
-
-/// Whether the directory has the data of a member, of Binnacle or of etcd.
-pub(crate) fn has_data(data_dir: &Path) -> bool {
-    is_ours(&own_data_dir(data_dir)) || EtcdDir::new(data_dir, None).database.exists()
-}
-
 /// Whether the next start imports etcd's files.
 pub(crate) fn awaits_import(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
     let etcd = EtcdDir::new(data_dir, wal_dir);
     etcd.database.exists() && (!is_ours(&own_data_dir(data_dir)) || etcd.is_later_restore())
-}
-
-/// Whether `member/` holds Binnacle's files instead of etcd's. Beside an import, only a restore puts them there.
-fn has_own_restore(data_dir: &Path) -> bool {
-    is_ours(data_dir) && !EtcdDir::new(data_dir, None).database.exists()
-}
-
-fn is_ours(data_dir: &Path) -> bool {
-    data_dir.join("member").join("identity").exists()
 }
 
 /// Sets `config.data_dir` to the member's own directory, after an import if there is only etcd's data.
@@ -188,9 +168,8 @@ struct EtcdState {
 
 impl EtcdDir {
     fn new(dir: &Path, wal_dir: Option<&Path>) -> EtcdDir {
-        let member = dir.join("member");
-        let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
-        EtcdDir { dir: dir.to_owned(), database: member.join("snap").join("db"), wal }
+        let wal = wal_dir.map_or_else(|| dir.join("member").join("wal"), Path::to_owned);
+        EtcdDir { dir: dir.to_owned(), database: etcd_database(dir), wal }
     }
 
     /// Whether etcdutl has restored `member/` since the import. The logs of two restores can be equal.

@@ -243,7 +243,7 @@ impl Flags {
                 }
                 Support::Ignored => self.warnings.push(format!("--{name} has no effect on this store")),
                 Support::Missing
-                    if name.starts_with("discovery") && crate::etcd_dir::has_data(&self.data_dir()) =>
+                    if name.starts_with("discovery") && crate::layout::has_data(&self.data_dir()) =>
                 {
                     self.warnings.push(format!("--{name} has no effect on a member with data"));
                 }

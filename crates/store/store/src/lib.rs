@@ -28,6 +28,7 @@ mod health;
 mod http;
 mod jwt;
 mod kv;
+mod layout;
 mod lease;
 mod lock;
 mod long;
@@ -65,9 +66,10 @@ pub use config::{
     Operations, SocketOptions, SrvDiscovery, TlsFiles, TlsRules, TlsVersions,
 };
 pub use discovery::DiscoveryError;
-pub use etcd_dir::{EtcdDirError, LogError, own_data_dir};
+pub use etcd_dir::{EtcdDirError, LogError};
 pub use flags::{FlagError, Flags};
 pub use jwt::{Jwt, JwtError};
+pub use layout::own_data_dir;
 pub use member::{Ports, RunError, StartError, Store, start, start_with_backup};
 pub use metrics::read_descriptors;
 pub use serve::ListenError;

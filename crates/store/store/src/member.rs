@@ -21,6 +21,7 @@ use crate::{
     connection::Scope,
     context::{Context, Internals},
     etcd_dir::{self, EtcdDirError},
+    layout,
     past::Past,
     serve::{self, ListenError, Listener},
     services::Services,
@@ -95,6 +96,7 @@ async fn start_unboxed(
     let listeners = listen(&config).await?;
     let client_urls: Vec<Url> = listeners.iter().flat_map(|listener| listener.urls.clone()).collect();
     etcd_dir::resolve_data_dir(&mut config, &shutdown).await?;
+    bootstrap::match_peer_urls(&mut config).await?;
     bootstrap::run_discovery(&mut config, &shutdown).await?;
     let Bootstrap { identity, members } = bootstrap::bootstrap(&mut config, peer_tls.as_ref()).await?;
     let mut peer_addresses: Vec<SocketAddr> = Vec::new();
@@ -146,7 +148,7 @@ async fn start_unboxed(
 fn check_peer_ports(config: &Config, addresses: &[SocketAddr]) -> Result<(), replica::StartError> {
     if !config.surroundings.has_sockets()
         || config.socket_options.reuse_port
-        || etcd_dir::has_data(&config.data_dir)
+        || layout::has_data(&config.data_dir)
     {
         return Ok(());
     }

@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Config, StartError, UrlError,
     bootstrap::{Bootstrap, first_members},
-    etcd_dir::{self, own_data_dir},
+    etcd_dir,
+    layout::{OURS, own_data_dir},
     member::peer_tls,
 };
 
@@ -26,7 +27,7 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Contents, repl
         return Ok(Contents::Restored);
     }
     let own = own_data_dir(data_dir);
-    let wal_dir = wal_dir.map(|dir| if own == data_dir { dir.to_owned() } else { dir.join(etcd_dir::OURS) });
+    let wal_dir = wal_dir.map(|dir| if own == data_dir { dir.to_owned() } else { dir.join(OURS) });
     replica::restored::inspect(&own, wal_dir.as_deref())
 }
 

@@ -51,7 +51,7 @@ impl Config {
         if self.discovery.is_none() && (listed != INITIAL_CLUSTER_DEFAULT || self.name == "default") {
             match parse_cluster(listed) {
                 Ok(members) => self.initial_cluster = members,
-                Err(error) if crate::etcd_dir::has_data(&self.data_dir) => {
+                Err(error) if crate::layout::has_data(&self.data_dir) => {
                     tracing::warn!(%error, "ignoring an invalid --initial-cluster, because the member has data");
                 }
                 Err(error) => return Err(error),
