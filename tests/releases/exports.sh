@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # usage: exports.sh COMMIT   Fails if a program that uses the crates of that release may no longer compile.
-# exports-known.txt lists the findings that break none. Needs `.ci/install deep`.
+# exports-known.txt in the release's directory lists the findings that break none. Needs `.ci/install deep`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$PWD/target/exports
@@ -44,4 +44,4 @@ for baseline in "$old"/*.json; do
     listed && /^  [^ ]/ { sub(/,? (previously )?in (file )?[^ ]*$/, ""); print crate, lint, substr($0, 3) }
     /^Failed in:/ { listed = lint != "" }' "$work/said"
 done | LC_ALL=C sort -u >"$work/found"
-diff <(grep -v '^#' tests/releases/exports-known.txt | LC_ALL=C sort) "$work/found"
+diff <(grep -sv '^#' "tests/releases/$1/exports-known.txt" | LC_ALL=C sort) "$work/found"

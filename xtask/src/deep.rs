@@ -64,14 +64,14 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "machines",
-        about: "three machines and a kubelet are upgraded under load, from BINNACLE_OLD or 0.2.0",
-        script: r#"BINNACLE_OLD=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)} \
+        about: "three machines and a kubelet are upgraded under load, from BINNACLE_OLD or 0.3.0",
+        script: r#"BINNACLE_OLD=${BINNACLE_OLD:-$(tests/releases/build.sh 04d85aa7)} \
                      tests/clients/machines.sh target/debug/binnacle target/clients/kubernetes/bin"#,
     },
     Suite {
         name: "drills",
         about: "what operators do and suffer on several machines: the kept scripts, and 40 seeds",
-        script: r#"old=${BINNACLE_OLD:-$(tests/releases/build.sh 3b7d7c17)}
+        script: r#"old=${BINNACLE_OLD:-$(tests/releases/build.sh 04d85aa7)}
                    export PATH="$PWD/target/clients/kubernetes/bin:$PWD/target/clients/coredns/bin:$PATH"
                    tests/faults/drills/drill.py target/debug/binnacle --old "$old" --jobs 6 tests/faults/drills/scripts/* 1-40"#,
     },
@@ -86,10 +86,11 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "past",
-        about: "backups under mishaps of their target and clock, and undelete after each way of deleting",
+        about: "backups under mishaps of their target and clock, and undelete and revert of stateful applications",
         script: r#"export PATH="$PWD/target/clients/helm/bin:$PWD/target/clients/bin:$PATH"
                    tests/faults/past/backups.py target/debug/binnacle 1-100 --jobs 12
                    WEED=$PWD/target/clients/seaweedfs/bin/weed tests/faults/past/backups.py target/debug/binnacle 1-8 --jobs 1
+                   tests/faults/past/clones.py target/debug/binnacle 0-4
                    tests/faults/past/undeletes.py target/debug/binnacle 1-64"#,
     },
     Suite {
@@ -143,7 +144,25 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "limits",
         about: "small disks, quotas and memory budgets: each raises an alarm, and its way out heals",
-        script: "tests/faults/limits/limits.py target/debug/binnacle {1..12}",
+        script: "tests/faults/limits/limits.py target/debug/binnacle {1..12}
+                 tests/faults/limits/alarms.py target/debug/binnacle",
+    },
+    Suite {
+        name: "catch-up",
+        about: "a follower catches up with 2 GiB of writes in 256 MiB of memory",
+        script: "tests/faults/limits/catch_up.py target/debug/binnacle",
+    },
+    Suite {
+        name: "runbooks",
+        about: "the procedures of etcd, Kubernetes, Kubespray and Bitnami, on Binnacle and on etcd",
+        script: "KUBECTL=$PWD/target/clients/bin/kubectl \
+                   tests/clients/runbooks/runbooks.py target/debug/binnacle --etcd target/clients/etcd",
+    },
+    Suite {
+        name: "certificates",
+        about: "certificates that 0.3.0 left unusable are repaired",
+        script: r#"old=$(tests/releases/build.sh 04d85aa7)
+                   PATH=$PWD/target/clients/bin:$PATH tests/releases/certificates.sh target/debug/binnacle "$old""#,
     },
     Suite {
         name: "crash",
@@ -171,7 +190,7 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "kubeadm",
-        about: "kubeadm init and join run the container image in their static pods",
+        about: "kubeadm init, join and upgrade run the container image in their static pods",
         script:
             "target/debug/xtask dist --binary target/debug/binnacle --compression 1 --out target/static-pods
                  tests/clients/static-pods.sh target/static-pods/image target/clients/kubernetes/bin",
@@ -188,8 +207,8 @@ const SUITES: &[Suite] = &[
     },
     Suite {
         name: "exports",
-        about: "programs that use the crates of the last release still compile",
-        script: "tests/releases/exports.sh 3b7d7c17",
+        about: "programs that use the crates of a release still compile",
+        script: "tests/releases/exports.sh 3b7d7c17; tests/releases/exports.sh 04d85aa7",
     },
     Suite {
         name: "minimal",
