@@ -72,6 +72,21 @@ pub enum StateFileError {
     Panic { path: PathBuf, reason: String },
 }
 
+impl StateFileError {
+    /// Whether the content is at fault, and not a permission, a full disk or an older build.
+    #[doc(hidden)]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Database { source, .. } => match &**source {
+                redb::Error::Io(error) => error.kind() == std::io::ErrorKind::InvalidData,
+                other => matches!(other, redb::Error::Corrupted(_)),
+            },
+            Self::Damaged { .. } | Self::Checksum { .. } | Self::Panic { .. } => true,
+            Self::Io { .. } | Self::Closed { .. } | Self::Format { .. } => false,
+        }
+    }
+}
+
 /// Reads the file at the start. redb panics at some damaged pages instead of returning an error.
 pub(crate) fn or_damaged<T, E: From<StateFileError>>(
     path: &Path,

@@ -198,23 +198,24 @@ async fn run(config: Config, backup: Option<backup::Settings>) -> ExitCode {
 
 /// Whether only another data directory lets the member start.
 fn is_data_unusable(error: &StartError) -> bool {
+    use replica::RestoreError;
     use replica::StartError::{
         Corrupt, Gap, Inconsistent, LogContent, Restore, StateFile, WrongCluster, WrongMember,
     };
     let (StartError::Replica(error) | StartError::Bootstrap(BootstrapError::DataDir(error))) = error else {
         return false;
     };
-    matches!(
-        error,
+    match error {
+        StateFile(error) | Restore(RestoreError::StateFile(error)) => error.is_damage(),
+        Restore(RestoreError::Store { source, .. }) => !matches!(source, mvcc::RestoreError::Newer { .. }),
         Corrupt { .. }
-            | Gap { .. }
-            | Inconsistent(_)
-            | LogContent(_)
-            | Restore(_)
-            | StateFile(_)
-            | WrongCluster { .. }
-            | WrongMember { .. }
-    )
+        | Gap { .. }
+        | Inconsistent(_)
+        | LogContent(_)
+        | WrongCluster { .. }
+        | WrongMember { .. } => true,
+        _ => false,
+    }
 }
 
 /// Also logs at etcd's level `fatal`. Bitnami's start script then deletes the data directory and adds the member
@@ -277,6 +278,18 @@ mod tests {
     fn options(line: &str) -> Result<LogOptions, String> {
         let flags = Flags::parse(line.split_whitespace().map(OsString::from), []).unwrap();
         LogOptions::from_flags(&flags).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn data_is_not_given_up_for_a_permission_or_a_newer_format() {
+        use replica::StateFileError::{Checksum, Format, Io};
+        let is_unusable = |error| is_data_unusable(&replica::StartError::StateFile(error).into());
+        assert!(is_unusable(Checksum { path: "state".into(), key: String::new() }));
+        assert!(!is_unusable(Io {
+            path: "state".into(),
+            source: std::io::ErrorKind::PermissionDenied.into()
+        }));
+        assert!(!is_unusable(Format { path: "state".into(), found: 99 }));
     }
 
     #[test]
