@@ -74,6 +74,9 @@ fn describe(recovery: &Recovery) {
     for FormerMember { member, state, .. } in &recovery.removed {
         let state = match state {
             FormerState::NotRunning => "does not run, so what it has is unknown".to_owned(),
+            FormerState::OtherCluster => {
+                "runs in ANOTHER cluster. If that one was restored from this one, join it instead".to_owned()
+            }
             FormerState::Silent => {
                 "does not answer. If it is only cut off, the old cluster may still run".to_owned()
             }

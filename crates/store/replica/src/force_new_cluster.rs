@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use crate::config::{Config, Member};
 use crate::data_dir::{DataDir, Mark};
 use crate::log_store::{LogStore, further};
-use crate::peers::{DiscoverError, discover};
+use crate::peers::{DiscoverError, Discovered, discover};
 use crate::raft_types::*;
 use crate::recovered_log::RecoveredLog;
 use crate::start_error::StartError;
@@ -76,6 +76,8 @@ pub enum FormerState {
     Leaderless {
         last_index: u64,
     },
+    /// Its address answers for a cluster with another id.
+    OtherCluster,
 }
 
 struct Step {
@@ -166,8 +168,8 @@ pub(crate) fn end_quarantine(data_dir: &DataDir) -> Result<(), StartError> {
     data_dir.clear_quarantine().map_err(|source| StartError::Io { path: PathBuf::from("quarantine"), source })
 }
 
-/// Fails if one of `others` follows a leader other than this member. With a `cluster_id`, members of other clusters do
-/// not count.
+/// Fails if one of `others` follows a leader other than this member. With a `cluster_id`, members of other clusters
+/// count only if those have a member at this one's address, as after a restore.
 pub(crate) async fn refuse_if_led(
     config: &Config,
     others: Vec<Member>,
@@ -180,7 +182,7 @@ pub(crate) async fn refuse_if_led(
         let former: Vec<FormerMember> = answers.into_iter().collect::<Result<_, _>>()?;
 
         let is_settled = former.iter().all(|former| match former.state {
-            FormerState::NotRunning => true,
+            FormerState::NotRunning | FormerState::OtherCluster => true,
             FormerState::Silent => began.elapsed() >= SILENCE_MAX,
             FormerState::Leaderless { .. } => began.elapsed() >= elections,
         });
@@ -193,8 +195,12 @@ pub(crate) async fn refuse_if_led(
 
 async fn ask(config: &Config, member: &Member, cluster_id: Option<u64>) -> Result<FormerMember, StartError> {
     let network = &config.surroundings.network;
+    let lists_own_address = |found: &Discovered| {
+        let mut urls = found.members.iter().flat_map(|member| &member.peer_urls);
+        found.leader.is_some() && urls.any(|url| config.advertise_peer_urls.contains(url))
+    };
     let state = match discover(network, &member.peer_urls, config.peer_tls.as_ref(), ANSWER_TIMEOUT).await {
-        Ok(found) if cluster_id.is_none_or(|id| id == found.cluster_id) => {
+        Ok(found) if cluster_id.is_none_or(|id| id == found.cluster_id) || lists_own_address(&found) => {
             // The other member may still name this one, which led before it stopped.
             if let Some(leader) = found.leader.filter(|leader| *leader != config.identity.member_id) {
                 let url = member.peer_urls.join(",");
@@ -208,7 +214,8 @@ async fn ask(config: &Config, member: &Member, cluster_id: Option<u64>) -> Resul
             FormerState::Leaderless { last_index: found.last_index }
         }
         Err(DiscoverError::NoAnswer { silent: true, .. }) => FormerState::Silent,
-        Ok(_) | Err(DiscoverError::NoAnswer { .. } | DiscoverError::Link(_)) => FormerState::NotRunning,
+        Ok(_) => FormerState::OtherCluster,
+        Err(DiscoverError::NoAnswer { .. } | DiscoverError::Link(_)) => FormerState::NotRunning,
     };
     Ok(FormerMember { member: member.clone(), state })
 }

@@ -41,6 +41,15 @@ impl OwnLineage {
         if before == ancestors { Ok(()) } else { self.data_dir.set_ancestors(ancestors) }
     }
 
+    pub(crate) fn note_foreign_leader(&self) {
+        if self.last_foreign_leader.lock().replace(Instant::now()).is_none() {
+            tracing::warn!(
+                "the leader of another cluster counts this member as its own; see \"Split brain\" in \
+                 docs/guides/disaster-recovery.md"
+            );
+        }
+    }
+
     /// Whether a recovery or a restore has replaced the cluster of that lineage with this one.
     pub(crate) fn supersedes(&self, other: Lineage) -> bool {
         self.get().was_recovered_from(other) || self.ancestors.lock().contains(&other)

@@ -96,6 +96,22 @@ def restore_member(cluster: Cluster, machine: Machine) -> None:
 
 
 @step
+def restore_in_place(cluster: Cluster, *machines: Machine) -> None:
+    """Replaces data/ with the snapshot by Kubernetes' procedure, which names no members, and starts them."""
+    file = cluster.root / "snapshot.db"
+    require(file in cluster.saved and not cluster.working(), "there is no snapshot, or a member runs")
+    for machine in machines:
+        machine.delete(machine.folder / "data")
+        machine.succeed("utl", f"--data-dir={machine.folder}/data", "snapshot", "restore", str(file))
+
+    cluster.ledger = {name: revision for name, revision in cluster.ledger.items() if name in cluster.saved[file]}
+    for machine in cluster.members():
+        machine.forget_data()
+    for machine in machines:
+        machine.start()
+
+
+@step
 def restore_snapshot(cluster: Cluster, machine: Machine) -> None:
     """Makes a new folder from the snapshot and the keys, and starts it."""
     file = cluster.root / "snapshot.db"

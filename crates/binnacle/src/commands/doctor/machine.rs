@@ -47,7 +47,7 @@ fn of_member(name: &str, report: &Report) -> Vec<Finding> {
         None if report.free_bytes < FREE_BYTES_MIN => objection(
             report.free_bytes < URGENT_FREE_BYTES,
             format!("{name} has {free_mib} MiB free in {dir}"),
-            "make room: a full disk stops all writes".to_owned(),
+            "make room: a member with a full disk rejects writes".to_owned(),
         ),
         None if sync_ms > SYNC_MS_MAX => Warning(
             format!("the disk of {name} takes {sync_ms} ms for a sync, and every write waits for one"),

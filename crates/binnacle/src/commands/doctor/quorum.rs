@@ -40,9 +40,11 @@ pub(super) fn check(members: &[Member], answers: &[(&str, Answer)]) -> Vec<Findi
             ));
         }
 
-        // Every member reports the alarms of all.
+        // Every member reports the alarms of all. A shortage of its own is reported above, and ends by itself.
         let reported = holdings.and_then(|holdings| holdings.serving_error.as_ref()).filter(|_| has_leader);
-        let unreported = member.alarms.iter().filter(|alarm| Some(*alarm) != reported);
+        let is_reported =
+            |alarm: &String| reported.is_some_and(|reason| reason == alarm || alarm.contains("NOSPACE"));
+        let unreported = member.alarms.iter().filter(|alarm| !is_reported(alarm));
         for alarm in unreported.filter(|alarm| !alarm.contains("no leader") && alarms.insert(*alarm)) {
             let flags = holdings.map(|holdings| format!("{} ", holdings.ctl_flags)).unwrap_or_default();
             let mut remedy = "remove its cause (docs/guides/disaster-recovery.md)".to_owned();

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
 use super::{QUARANTINED_TEXT, STOPPING_TEXT, Service, VOTES_LOST_TEXT};
@@ -57,7 +56,7 @@ impl Service {
         } else if own.supersedes(theirs) {
             return Err(Status::permission_denied(REMOVED_TEXT));
         } else if role == Role::Leader && !own.get().is_blank() {
-            *own.last_foreign_leader.lock() = Some(Instant::now());
+            own.note_foreign_leader();
         }
         Err(Status::failed_precondition(reason))
     }
@@ -112,7 +111,7 @@ impl Service {
                 if (call.is_from_leader || is_contested) && !works_with_others && !self.is_removed(from) {
                     self.stop_for_other_history(from);
                 } else if call.is_from_leader {
-                    *self.cluster.peers.lineage.last_foreign_leader.lock() = Some(Instant::now());
+                    self.cluster.peers.lineage.note_foreign_leader();
                 }
                 Err(Status::failed_precondition(format!(
                     "lineage mismatch: the member has the history {own}, the caller has {theirs}"
