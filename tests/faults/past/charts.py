@@ -84,11 +84,14 @@ def install_operator(version: int, *more: Json) -> None:
     containers = [{"name": "app", "image": f"registry.example/operator:{version}"}]
     spec = build_workload_spec("operator", containers=containers)
     objects = [definition, build("apps/v1/Deployment", "operators", "operator", spec=spec), *more]
+    install("operators", "operator", version, objects)
 
-    Path("operator/templates").mkdir(parents=True, exist_ok=True)
-    Path("operator/Chart.yaml").write_text(f"apiVersion: v2\nname: operator\nversion: {version}.0.0\n")
-    Path("operator/templates/all.yaml").write_text("\n---\n".join(json.dumps(item, indent=1) for item in objects))
-    must("helm", "upgrade", "--install", "operator", "./operator", "-n", "operators", "--create-namespace")
+
+def install(namespace: str, name: str, version: int, objects: list[Json]) -> None:
+    Path(name, "templates").mkdir(parents=True, exist_ok=True)
+    Path(name, "Chart.yaml").write_text(f"apiVersion: v2\nname: {name}\nversion: {version}.0.0\n")
+    Path(name, "templates/all.yaml").write_text("\n---\n".join(json.dumps(item, indent=1) for item in objects))
+    must("helm", "upgrade", "--install", name, f"./{name}", "-n", namespace, "--create-namespace")
 
 
 def create_database(draw: random.Random, namespace: str, name: str) -> None:

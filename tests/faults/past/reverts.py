@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
 from cluster import Cluster, kubectl
 from incidents import Incident
@@ -37,6 +38,24 @@ def run_on_terminal(command: list[str], answer: str) -> tuple[bool, str]:
     os.close(theirs)
     os.close(ours)
     return ran.returncode == 0, ran.stdout
+
+
+def run_with_edit(command: list[str], edit: str) -> tuple[bool, str]:
+    """Runs a kubectl command while the question is open, and then confirms."""
+    ours, theirs = pty.openpty()
+    env, output = os.environ | {"TERM": "dumb"}, b""
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=env) as process:
+        os.close(theirs)
+        while b"Type yes" not in output:
+            output += os.read(ours, 4096)
+        kubectl(edit)
+        os.write(ours, b"yes\n")
+        # Reading fails once the command has closed the terminal.
+        with suppress(OSError):
+            while chunk := os.read(ours, 4096):
+                output += chunk
+    os.close(ours)
+    return process.returncode == 0, output.decode()
 
 
 def check_mistakes(program: str, it: Incident) -> None:

@@ -139,6 +139,76 @@ def generate(program: str, seed: int, counts: Counter[str]) -> None:
     counts[cause.__name__] += 1
     reverts.clean_up(it.cluster)
     check_undelete(it, seed, counts)
+    check = (check_scale_down, check_edit_at_prompt, check_retained_volume)[seed % 3]
+    check(it)
+    counts[check.__name__] += 1
+
+
+def install_store(it: Run, retention: str) -> int:
+    """Installs a release with one replica in its own namespace, and returns a revision at which it runs."""
+    spec = charts.draw_set_spec(it.random, "store", retention) | {"replicas": 1}
+    spec["volumeClaimTemplates"][0]["spec"]["storageClassName"] = retention.lower()
+    settings = charts.build("v1/ConfigMap", "depot", "store-v1")
+    charts.install("depot", "store", 1, [settings, charts.build("apps/v1/StatefulSet", "depot", "store", spec=spec)])
+    wait_for_store(1)
+    return int(it.cluster.get("api/v1/namespaces")["metadata"]["resourceVersion"])
+
+
+def wait_for_store(replicas: int) -> None:
+    kubectl(f"-n depot wait statefulset/store --for jsonpath={{.status.readyReplicas}}={replicas} --timeout 90s")
+
+
+def check_scale_down(it: Run) -> None:
+    """Neither a restored HPA nor a restored StatefulSet may scale away the claims of later replicas."""
+    since = f"--since-revision={install_store(it, 'Delete') + 1}"
+    kubectl("-n depot autoscale statefulset store --max 1")
+    kubectl("-n depot delete hpa store")
+    kubectl("-n depot scale statefulset store --replicas 2")
+    wait_for_store(2)
+    guard = it.cluster.guard_data(set())
+
+    def require_refusal(kind: str, *flags: str) -> None:
+        has_succeeded, output = run(it.program, "undelete", kind, "store", "-n", "depot", since, *flags)
+        require(not has_succeeded and "data-store-1: would be deleted" in output, f"not refused: {output}")
+        require(not kubectl(f"-n depot get {kind} -o name"), "a refused undelete has written")
+
+    require_refusal("hpa")
+    kubectl("-n depot create role sets --verb get,list,create,patch --resource statefulsets,statefulsets/history")
+    kubectl("-n depot create rolebinding sets --role sets --serviceaccount default:tenant")
+    kubectl("-n depot delete statefulset store --cascade=orphan")
+    for flags in ([], ["--dry-run"], ["--kubeconfig=cluster/tenant"]):
+        require_refusal("statefulset", *flags)
+
+    # The error advises both ways.
+    command = [it.program, "undelete", "statefulset", "store", "-n", "depot"]
+    must(*command, "--kubeconfig=cluster/tenant", "--dry-run")
+    kubectl("-n depot delete pod store-1")
+    must(*command, since)
+    wait_for_store(1)
+    it.cluster.state_at_rest()
+    guard()
+
+
+def check_edit_at_prompt(it: Run) -> None:
+    command = [it.program, "revert", "namespace", "depot", f"--to-revision={install_store(it, 'Retain')}"]
+    kubectl("-n depot create secret generic new --from-literal KEY=value")
+    has_succeeded, output = reverts.run_with_edit(command, "-n depot set env statefulset/store --from secret/new")
+    require(not has_succeeded and "depot/store: another client" in output, f"an edit was missed: {output}")
+    kubectl("-n depot get secret new")
+
+
+def check_retained_volume(it: Run) -> None:
+    install_store(it, "Retain")
+    claim = "api/v1/namespaces/depot/persistentvolumeclaims/data-store-0"
+    volume = it.cluster.get(claim)["spec"]["volumeName"]
+    for verb in ("undelete", "revert"):
+        revision = it.cluster.get("api/v1/namespaces")["metadata"]["resourceVersion"]
+        must("helm", "uninstall", "store", "-n", "depot")
+        kubectl("-n depot delete pvc --all")
+        flags = ["--to-revision", revision] if verb == "revert" else []
+        output = must(it.program, verb, "helm-release", "store", "-n", "depot", *flags)
+        wait_for_store(1)
+        require(it.cluster.get(claim)["spec"]["volumeName"] == volume, f"{verb} has left the volume behind: {output}")
 
 
 def check_undelete(it: Run, seed: int, counts: Counter[str]) -> None:

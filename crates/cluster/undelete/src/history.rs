@@ -14,6 +14,7 @@ mod kinds;
 mod moment;
 mod plan;
 mod scope;
+mod stateful_sets;
 
 // Writing.
 mod revert;
@@ -113,6 +114,7 @@ pub async fn objects(
 async fn reach(mut cluster: Cluster, selection: &Selection, goal: Goal, is_dry_run: bool) -> Result<Tally> {
     let scope = Scope::of(&cluster, selection).await?;
     let (mut plan, mut tally) = (Plan::make(&cluster, &scope, goal).await?, Tally::default());
+    revert::check_volumes(&cluster, &plan, "nothing was changed").await?;
 
     let definitions = if is_dry_run { Vec::new() } else { plan.take_missing_definitions() };
     if !definitions.is_empty() {
@@ -120,6 +122,7 @@ async fn reach(mut cluster: Cluster, selection: &Selection, goal: Goal, is_dry_r
         cluster.wait_until_served(&definitions).await?;
         plan = Plan::make(&cluster, &scope, goal).await?;
         plan.objects.retain(|former| definitions.iter().all(|done| done.label() != former.label()));
+        revert::check_volumes(&cluster, &plan, "only the CRDs were restored").await?;
     }
 
     say_limits(&plan.notes);

@@ -13,7 +13,7 @@ use http::Method;
 use kubeclient::{Api, ApiResource, Client};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::plan::Former;
 use super::{Action, Step, kinds};
@@ -107,6 +107,21 @@ impl Cluster {
             Err(error) if error.is_forbidden() => Ok(false),
             found => Ok(found?.is_none()),
         }
+    }
+
+    pub(super) async fn is_allowed(
+        &self,
+        verb: &str,
+        resource: &ApiResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<bool, kubeclient::Error> {
+        let (group, plural) = kinds::name(resource);
+        let attributes =
+            json!({"verb": verb, "group": group, "resource": plural, "namespace": namespace, "name": name});
+        let reviews = self.client.api("authorization.k8s.io", "v1", "selfsubjectaccessreviews");
+        let review = reviews.create(&json!({"spec": {"resourceAttributes": attributes}})).await?;
+        Ok(review["status"]["allowed"] == true)
     }
 
     /// Takes what kubectl does: a plural, singular or short name or a kind, each with or without `.GROUP`.

@@ -4,10 +4,12 @@
 //! their owners, so that a controller finds and adopts them instead of making new ones.
 //! Not here: the writes (revive.rs).
 
+mod claims;
 mod owners;
 mod revert;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::meta;
@@ -19,7 +21,7 @@ use serde_json::Value;
 use super::objects::{Answer, Cluster};
 use super::scope::{Scope, Subject};
 use super::window::{Past, Query, Window, label, last_life, reference};
-use super::{content, kinds, moment, say_limits};
+use super::{content, kinds, moment, say_limits, stateful_sets};
 
 /// Changes of a named object among which its last deletion is looked for.
 const CHANGES_MAX: u32 = 200;
@@ -48,6 +50,10 @@ pub(super) struct Former {
     pub(super) would_run_again: bool,
     /// Whether it is a deleted Job of which some pods had succeeded.
     has_completions: bool,
+    /// The ordinals of the pods that the deletion of a StatefulSet has left running.
+    pub(super) orphans: Range<i64>,
+    /// For a revert, the last version of a deleted Secret.
+    pub(super) last: Option<Value>,
     /// The object that has its name now.
     pub(super) present: Option<Value>,
 }
@@ -84,6 +90,10 @@ pub(super) struct Plan {
     /// Sentences about the plan, and about what it leaves out.
     pub(super) notes: Vec<String>,
     pub(super) obstacles: Vec<Obstacle>,
+    /// What the preview of a revert warns of.
+    pub(super) warnings: Vec<String>,
+    /// Bound claims outside the scope, which a restored StatefulSet may need.
+    pub(super) outside_claims: Vec<Former>,
 }
 
 impl Obstacle {
@@ -103,6 +113,8 @@ impl Former {
             is_named: false,
             would_run_again: false,
             has_completions: false,
+            orphans: 0..0,
+            last: None,
             present: None,
         }
     }
@@ -164,9 +176,31 @@ impl Plan {
         plan.leave_out_by_kind();
         plan.read_present(cluster).await?;
         plan.leave_out_by_owners(cluster).await?;
+        plan.check_namespace(cluster, scope, goal).await?;
+        plan.add_retained_claims(cluster, scope).await?;
         plan.check_partial_jobs();
         plan.sort();
         Ok(plan)
+    }
+
+    /// Without their namespace, all creations would fail with the same error.
+    async fn check_namespace(&self, cluster: &Cluster, scope: &Scope, goal: Goal) -> Result<()> {
+        let name = scope.namespace.as_str();
+        let is_restored =
+            |former: &Former| kinds::is_namespace(&former.resource) && former.meta().name() == name;
+        let needs_it = |former: &Former| former.present.is_none() && former.meta().namespace() == name;
+        if name.is_empty() || self.objects.iter().any(is_restored) || !self.objects.iter().any(needs_it) {
+            return Ok(());
+        }
+        let command = match goal {
+            Goal::Undelete { .. } => format!("undelete namespace {name}"),
+            Goal::Revert { .. } => format!("revert namespace {name} --to-revision {}", self.revision),
+        };
+        ensure!(
+            !cluster.is_missing(cluster.find("namespaces").await?, "", name).await?,
+            "nothing was changed, because namespace {name} was deleted. Restore it with its contents first: binnacle {command}"
+        );
+        Ok(())
     }
 
     /// The objects that a revert creates or updates.
@@ -251,6 +285,11 @@ impl Plan {
                 _ => {}
             }
         }
+        let is_bound_claim = |former: &&Former| {
+            kinds::name(&former.resource) == ("", stateful_sets::CLAIMS)
+                && !claims::get_volume_name(&former.object).is_empty()
+        };
+        self.outside_claims = others.iter().filter(is_bound_claim).cloned().collect();
         self.add_dependents(scope, others);
     }
 
@@ -349,7 +388,12 @@ fn as_deleted(past: &Past, since_revision: i64, takes_later: bool) -> Option<Res
                 if is_outdated { Moment { revision: since_revision + 1, time_ms: 0 } } else { began };
             let former = Former::new(&past.resource, former, before);
             let would_run_again = kinds::has_finished_since(&former, past.versions());
-            Some(Ok(Former { is_outdated, would_run_again, ..former }))
+            let orphaning = past.versions().find(|version| {
+                stateful_sets::has_claims(&former)
+                    && meta::of(version).finalizers().any(|name| name == "orphan")
+            });
+            let orphans = orphaning.map_or(0..0, stateful_sets::ordinals);
+            Some(Ok(Former { is_outdated, would_run_again, orphans, ..former }))
         }
         None if past.existed == Some(false) && !takes_later => None,
         None => Some(last.map(|last| Former::new(&past.resource, last, began))),

@@ -5,6 +5,7 @@
 
 mod effects;
 mod preview;
+mod revival;
 mod trial;
 mod volumes;
 
@@ -15,6 +16,7 @@ use apimachinery::meta;
 use backup::Moment;
 use terminal::{printable, quoted, say};
 
+pub(super) use self::revival::check_volumes;
 use self::trial::Trial;
 use super::objects::Cluster;
 use super::plan::{Former, Goal, Obstacle, Plan};
@@ -49,7 +51,6 @@ pub async fn revert(
     let (mut plan, trial) = approve(&cluster, &scope, to, consent, "nothing was changed").await?;
 
     if matches!(consent, Consent::DryRun) || trial.dry_run.done == 0 {
-        say_limits(&trial.dry_run.lines);
         say_differing(trial.dry_run.differing);
         match trial.dry_run.done {
             0 => say("nothing to revert"),
@@ -95,20 +96,37 @@ async fn approve(
     }
 
     let trial = Trial::run(cluster, scope, &mut plan).await?;
-    preview::show(&plan, &trial);
+    let ends_here = matches!(consent, Consent::DryRun) || trial.dry_run.done == 0;
+    preview::show(&plan, &trial, ends_here && trial.obstacles.is_empty());
     check_obstacles(&trial.obstacles, state)?;
-    if matches!(consent, Consent::DryRun) || trial.dry_run.done == 0 {
+    if ends_here {
         return Ok((plan, trial));
     }
 
     if let Consent::Ask(ask) = consent {
         let question = format!("Revert {} object(s)?", trial.dry_run.done);
         ensure!(ask(&question), "{state}, because the revert was not confirmed");
+        let current = Plan::make(cluster, scope, Goal::Revert { to }).await?;
+        check_obstacles(&find_unplanned_changes(&plan, &current), state)?;
         // The answer may have taken long, and an object may own a volume by now.
         check_obstacles(&Trial::run(cluster, scope, &mut plan).await?.obstacles, state)?;
     }
     check_obstacles(&find_concurrent_changes(cluster, &plan).await?, state)?;
     Ok((plan, trial))
+}
+
+/// Finds edits to objects that the confirmed plan does not write, and that therefore have no precondition.
+fn find_unplanned_changes(confirmed: &Plan, current: &Plan) -> Vec<Obstacle> {
+    let known: BTreeSet<String> =
+        confirmed.writes().chain(confirmed.deletions()).map(Former::reference).collect();
+    let edited = current.writes().chain(current.deletions()).filter(|it| !known.contains(&it.reference()));
+    let needed = current.kept.iter().filter(|(later, _)| known.contains(&later.reference()));
+    edited
+        .map(|former| Obstacle::caused_by(former, revive::CHANGED_MEANWHILE))
+        .chain(
+            needed.map(|(later, why)| Obstacle::caused_by(later, &format!("must now stay, because {why}"))),
+        )
+        .collect()
 }
 
 /// The preconditions of the writes would find these too, but only after the earlier writes.

@@ -373,12 +373,9 @@ impl Reviver<'_> {
 
     /// A dry run cannot patch an object that it has not created, so this asks the authorizer.
     async fn may_patch(&self, former: &Former) -> Result<bool, Error> {
-        let (group, plural) = kinds::name(&former.resource);
-        let attributes = json!({"verb": "patch", "group": group, "resource": plural,
-            "namespace": former.meta().namespace(), "name": former.meta().name()});
-        let reviews = self.cluster.client.api("authorization.k8s.io", "v1", "selfsubjectaccessreviews");
-        let review = reviews.create(&json!({"spec": {"resourceAttributes": attributes}})).await?;
-        Ok(review["status"]["allowed"] == true)
+        self.cluster
+            .is_allowed("patch", &former.resource, former.meta().namespace(), former.meta().name())
+            .await
     }
 
     /// An operator may keep there what it cannot find again. If it has written one meanwhile, that stays.

@@ -50,7 +50,7 @@ impl Plan {
             (_, None) => Some(Err("what it was then cannot be read")),
         });
         plan.members = plan.objects.iter().map(Former::reference).collect();
-        plan.check_finished_work(cluster, scope).await?;
+        plan.read_last_versions(cluster, scope).await?;
         plan.check_boundaries(scope);
 
         for past in window
@@ -64,7 +64,26 @@ impl Plan {
                 plan.add_later(later, &excluded);
             }
         }
+        plan.warnings = excluded.iter().filter_map(|past| plan.warn_of_helm_drift(past)).collect();
         Ok(plan)
+    }
+
+    /// Helm's next upgrade starts from its record, and so makes the change that the exclusion has avoided.
+    fn warn_of_helm_drift(&self, excluded: &Past) -> Option<String> {
+        let mut versions = excluded.versions().filter(|it| !kinds::is_release_record(&excluded.resource, it));
+        let (namespace, name) = versions.find_map(|it| kinds::release_of(&excluded.resource, it))?;
+        let is_record = |former: &Former| {
+            kinds::is_release_record(&former.resource, &former.object)
+                && kinds::release_of(&former.resource, &former.object) == Some((namespace, name))
+        };
+        self.writes().chain(self.deletions()).any(is_record).then(|| {
+            format!(
+                "{} is excluded, but the record of its Helm release {namespace}/{name} goes back. The next `helm upgrade`, \
+                 even with --reuse-values, applies the older values to it, which can delete volumes. \
+                 Pass its present values, such as the replica count, to that upgrade.",
+                excluded.label()
+            )
+        })
     }
 
     fn add_later(&mut self, later: Former, excluded: &[Past]) {
@@ -84,7 +103,8 @@ impl Plan {
     }
 
     /// Work that was running at the moment may have finished before it was deleted. Only its last versions show that.
-    async fn check_finished_work(&mut self, cluster: &Cluster, scope: &Scope) -> Result<()> {
+    /// They also show whether a deleted Secret returns with older values.
+    async fn read_last_versions(&mut self, cluster: &Cluster, scope: &Scope) -> Result<()> {
         // An operator would see such an object before its status is restored, or would see its old labels.
         for former in self.objects.iter_mut().filter(|former| kinds::is_custom(&former.resource)) {
             former.would_run_again = match &former.present {
@@ -93,8 +113,11 @@ impl Plan {
             };
         }
 
+        let is_secret = |former: &Former| kinds::name(&former.resource) == ("", "secrets");
         let is_candidate = |former: &Former| {
-            former.is_deleted() && kinds::can_finish(&former.resource) && kinds::why_not(former).is_none()
+            former.is_deleted()
+                && (kinds::can_finish(&former.resource) || is_secret(former))
+                && kinds::why_not(former).is_none()
         };
         if !self.objects.iter().any(is_candidate) {
             return Ok(());
@@ -114,6 +137,7 @@ impl Plan {
                 .collect();
             let has_completions = kinds::name(&former.resource) == ("batch", "jobs")
                 && versions.iter().any(|job| Job::of(job).status().succeeded() > 0);
+            former.last = versions.first().copied().filter(|_| is_secret(former)).cloned();
             former.would_run_again = kinds::has_finished_since(former, versions);
             former.has_completions = has_completions;
         }

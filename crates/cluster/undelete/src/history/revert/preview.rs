@@ -8,17 +8,24 @@ use terminal::{printable, say};
 
 use super::effects::{Effect, Effects};
 use super::trial::Trial;
-use super::volumes::CLAIMS;
 use crate::history::plan::{Former, Plan};
+use crate::history::stateful_sets::CLAIMS;
 use crate::history::{content, kinds};
 
-pub(super) fn show(plan: &Plan, trial: &Trial) {
+/// With `is_result`, the result lines of the dry run take the place of the list of writes.
+pub(super) fn show(plan: &Plan, trial: &Trial, is_result: bool) {
     let effects = Effects::new(plan, &trial.rehearsal);
+    let (writes, remarks) = if is_result {
+        show_dry_run(plan, trial);
+        (Vec::new(), Vec::new())
+    } else {
+        (describe_writes(plan, trial), trial.dry_run.remarks.clone())
+    };
     let sections = [
-        ("The revert would:", describe_writes(plan)),
+        ("The revert would:", writes),
         ("Controllers would then:", describe_effects(&effects)),
         ("These Secrets would go back to older values:", plan.writes().filter_map(describe_secret).collect()),
-        ("After the revert:", trial.dry_run.remarks.clone()),
+        ("After the revert:", remarks),
         ("Warnings:", list_warnings(&effects)),
         ("The rehearsal could not check everything:", list_gaps(&effects, trial)),
     ];
@@ -29,7 +36,24 @@ pub(super) fn show(plan: &Plan, trial: &Trial) {
     }
 }
 
-fn describe_writes(plan: &Plan) -> Vec<String> {
+fn show_dry_run(plan: &Plan, trial: &Trial) {
+    let mut writes: BTreeMap<String, &Former> =
+        plan.writes().map(|former| (former.label(), former)).collect();
+    for line in &trial.dry_run.lines {
+        say(&printable(line));
+        if let Some(former) = line.split_once(": ").and_then(|(label, _)| writes.remove(label)) {
+            match former.present.as_ref().and_then(|now| former.find_updates(now)) {
+                Some(paths) => say(&printable(&format!("  would update {paths}"))),
+                None => say("  would be created"),
+            }
+        }
+    }
+    if trial.dry_run.done > 0 {
+        say("");
+    }
+}
+
+fn describe_writes(plan: &Plan, trial: &Trial) -> Vec<String> {
     let first = plan
         .blockers
         .iter()
@@ -40,7 +64,16 @@ fn describe_writes(plan: &Plan) -> Vec<String> {
             None => format!("create {}", former.label()),
         });
     let last = plan.surplus.iter().map(|later| format!("delete {}", later.label()));
-    let kept = plan.kept.iter().map(|(later, why)| format!("keep {}, because {why}", later.label()));
+    let is_lost = |later: &Former| {
+        let (uid, prefix) = (later.meta().uid(), format!("{}: would be deleted", later.label()));
+        trial.rehearsal.before.contains_key(uid) && !trial.rehearsal.after.contains_key(uid)
+            || trial.obstacles.iter().any(|obstacle| obstacle.text.starts_with(&prefix))
+    };
+    let kept = plan
+        .kept
+        .iter()
+        .filter(|(later, _)| !is_lost(later))
+        .map(|(later, why)| format!("keep {}, because {why}", later.label()));
     first.chain(writes).chain(last).chain(kept).collect()
 }
 
@@ -73,8 +106,12 @@ fn describe_secret(former: &Former) -> Option<String> {
         return None;
     }
     let then = content::of(&former.resource, &former.object);
-    let now =
-        former.present.as_ref().map(|present| content::of(&former.resource, present)).unwrap_or_default();
+    let now = former
+        .present
+        .as_ref()
+        .or(former.last.as_ref())
+        .map(|latest| content::of(&former.resource, latest))
+        .unwrap_or_default();
     let keys = [&then, &now]
         .into_iter()
         .filter_map(|secret| secret["data"].as_object())
@@ -90,6 +127,7 @@ fn list_warnings(effects: &Effects<'_>) -> Vec<String> {
         .filter_map(|(uid, why)| {
             Some(format!("{} could not create its pods: {why}", effects.find(uid)?.label()))
         })
+        .chain(effects.plan.warnings.iter().cloned())
         .collect();
 
     for user in

@@ -34,7 +34,7 @@ pub(super) struct Trial {
 }
 
 #[derive(Default)]
-struct CopyResults {
+pub(super) struct CopyResults {
     dry_run: Tally,
     writes: Tally,
 }
@@ -87,10 +87,25 @@ impl Trial {
             // The copy lacks something, such as a PriorityClass that the user may not read.
             (None, Some(_)) if alone.is_some() && !is_deletion => self.not_rehearsed.push(former.label()),
             (Some(error), _) | (None, Some(error)) => {
-                self.obstacles.push(Obstacle::caused_by(former, &format!("FAILED: {error}")));
+                let advice = suggest_recreation(former, &error).unwrap_or_default();
+                self.obstacles.push(Obstacle::caused_by(former, &format!("FAILED: {error}{advice}")));
             }
         }
     }
+}
+
+/// Never suggests deleting an object that holds data.
+fn suggest_recreation(former: &Former, error: &str) -> Option<String> {
+    let is_immutable =
+        ["immutable", "updates to statefulset spec", "may not change", "cannot change roleRef"]
+            .iter()
+            .any(|words| error.contains(words));
+    let is_replaceable = !kinds::holds_data(&former.resource) && !kinds::is_custom(&former.resource);
+    (is_immutable && is_replaceable && former.present.is_some()).then(|| {
+        let (kind, name) = (former.resource.kind.to_lowercase(), terminal::quoted(former.meta().name()));
+        let namespace = if former.resource.namespaced { format!(" -n {}", former.meta().namespace()) } else { String::new() };
+        format!(". To let the revert recreate it, first run: kubectl delete --cascade=orphan {kind} {name}{namespace}")
+    })
 }
 
 /// Recognizes the errors that the copy cannot reproduce, because it calls no webhooks and its client may do anything.
@@ -103,7 +118,7 @@ fn is_resolved_earlier(plan: &Plan, former: &Former, error: &str) -> bool {
         || error.ends_with(&format!("{} not found", role["name"])) && plan.writes().any(is_role)
 }
 
-async fn rehearse(cluster: &Cluster, plan: &Plan) -> Result<(Rehearsal, CopyResults)> {
+pub(super) async fn rehearse(cluster: &Cluster, plan: &Plan) -> Result<(Rehearsal, CopyResults)> {
     let (extent, mut plan) = (find_extent(plan), plan.clone());
     let (resources, namespace) = (cluster.resources.clone(), cluster.namespace.clone());
     let (sender, results) = oneshot::channel();

@@ -4,8 +4,8 @@
 //! those of claims that the user may not read. These are derived from the retention policies.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
+use apimachinery::meta;
 use apimachinery::views::View as _;
 use apimachinery::views::appsv1::StatefulSet;
 use apimachinery::views::corev1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -14,8 +14,7 @@ use serde_json::Value;
 use super::effects::{Effects, Item};
 use crate::history::kinds;
 use crate::history::plan::{Former, Obstacle};
-
-pub(super) const CLAIMS: &str = "persistentvolumeclaims";
+use crate::history::stateful_sets::{CLAIMS, deletes_claims_of, has_claims, ordinals, parse_ordinal};
 
 pub(super) fn find_losses(effects: &Effects<'_>) -> Vec<Obstacle> {
     let mut sets = BTreeMap::<&str, Vec<Item<'_>>>::new();
@@ -24,7 +23,9 @@ pub(super) fn find_losses(effects: &Effects<'_>) -> Vec<Obstacle> {
     }
 
     let mut obstacles = Vec::new();
-    for item in effects.before() {
+    for item in
+        effects.before().filter(|item| effects.plan.overwrites || item.meta().deletion_timestamp().is_none())
+    {
         if item.is("", CLAIMS) && !is_ephemeral(effects, item) {
             obstacles.extend(check_claim(
                 effects,
@@ -41,11 +42,12 @@ pub(super) fn find_losses(effects: &Effects<'_>) -> Vec<Obstacle> {
 }
 
 fn check_claim<'a>(effects: &Effects<'a>, claim: Item<'a>, sets: &[Item<'a>]) -> Option<Obstacle> {
-    let user = sets.iter().find_map(|set| Some((*set, parse_ordinal(*set, claim.meta().name())?)));
+    let user = sets.iter().find_map(|set| Some((*set, parse_ordinal(set.object, claim.meta().name())?)));
     let is_scaled_away = user.is_some_and(|(set, ordinal)| {
         let written = effects.find_write(set).map(|former| &former.object);
         let mut versions = written.into_iter().chain(effects.find_outcome(set));
-        ordinals(set.object).contains(&ordinal) && versions.any(|new| deletes_claims_of(new, ordinal))
+        (ordinals(set.object).contains(&ordinal) || adopts_pod(effects, set, ordinal))
+            && versions.any(|new| deletes_claims_of(new, ordinal))
     });
     let is_lost = |claim: &Value| PersistentVolumeClaim::of(claim).status().phase() == "Lost";
 
@@ -62,7 +64,24 @@ fn check_claim<'a>(effects: &Effects<'a>, claim: Item<'a>, sets: &[Item<'a>]) ->
     };
     let mut causes = effects.find_causes(claim);
     causes.extend(user.into_iter().flat_map(|(set, _)| effects.find_causes(set)));
+    let pods = effects.plan.writes().filter(|former| kinds::name(&former.resource) == ("", "pods"));
+    let users = pods.filter(|pod| user.is_some_and(|(set, ordinal)| is_pod_of(set, ordinal, pod.meta())));
+    causes.extend(users.map(Former::reference));
     Some(Obstacle { text: format!("{}: {what}", claim.label()), causes })
+}
+
+fn is_pod_of(set: Item<'_>, ordinal: i64, pod: meta::Meta<'_>) -> bool {
+    pod.namespace() == set.meta().namespace() && pod.name() == format!("{}-{ordinal}", set.meta().name())
+}
+
+/// Whether a restored StatefulSet has taken over this pod. Its scale-down may still wait for another pod.
+fn adopts_pod(effects: &Effects<'_>, set: Item<'_>, ordinal: i64) -> bool {
+    !effects.rehearsal.before.contains_key(set.meta().uid())
+        && effects.after().any(|pod| {
+            pod.is("", "pods")
+                && pod.meta().controller().is_some_and(|owner| owner.uid == set.meta().uid())
+                && is_pod_of(set, ordinal, pod.meta())
+        })
 }
 
 fn check_volume<'a>(effects: &Effects<'a>, volume: Item<'a>) -> Option<Obstacle> {
@@ -91,10 +110,6 @@ fn check_unread_claims(effects: &Effects<'_>) -> Vec<Obstacle> {
             .unread
             .get(resource)
             .is_some_and(|failed| failed.contains(former.meta().namespace()))
-    };
-    let has_claims = |former: &Former| {
-        kinds::name(&former.resource) == ("apps", "statefulsets")
-            && !StatefulSet::of(&former.object).spec().volume_claim_templates().is_empty()
     };
 
     let scaled = effects.plan.writes().filter(|former| {
@@ -126,23 +141,4 @@ fn is_ephemeral(effects: &Effects<'_>, claim: Item<'_>) -> bool {
                 && claim.meta().name() == format!("{}-{}", pod.meta().name(), volume.name())
         })
     })
-}
-
-/// Returns the ordinal of the StatefulSet's pod that uses the claim of this name.
-fn parse_ordinal(set: Item<'_>, claim: &str) -> Option<i64> {
-    let (prefix, ordinal) = claim.rsplit_once('-')?;
-    let template = prefix.strip_suffix(set.meta().name())?.strip_suffix('-')?;
-    let mut templates = StatefulSet::of(set.object).spec().volume_claim_templates().iter();
-    templates.find(|known| apimachinery::meta::of(known.json()).name() == template).and(ordinal.parse().ok())
-}
-
-fn ordinals(set: &Value) -> Range<i64> {
-    let spec = StatefulSet::of(set).spec();
-    let start = spec.ordinals().start();
-    start..start.saturating_add(spec.replicas().unwrap_or(1))
-}
-
-fn deletes_claims_of(set: &Value, ordinal: i64) -> bool {
-    StatefulSet::of(set).spec().persistent_volume_claim_retention_policy().when_scaled() == "Delete"
-        && !ordinals(set).contains(&ordinal)
 }
