@@ -151,28 +151,6 @@ eventually '^192.168.7.1,192.168.7.2,192.168.7.3$' servers 1
 step "the certificate has been renewed"
 eventually 'will not expire' openssl x509 -checkend $((300 * 86400)) -in $pki/member.crt
 
-step "doctor names a webhook that does not answer"
-cat >m1/webhook.yaml <<END
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingWebhookConfiguration
-metadata: {name: guard}
-webhooks:
-- {name: url.example.com, clientConfig: {url: "https://192.168.7.4:1"}, sideEffects: None, admissionReviewVersions: [v1]}
-- name: service.example.com
-  clientConfig: {service: {namespace: default, name: kubernetes}, caBundle: $(base64 -w0 m1/binnacle-data/pki/ca.crt)}
-  sideEffects: None
-  admissionReviewVersions: [v1]
-- name: untrusted.example.com
-  clientConfig: {url: "https://192.168.7.1:6443"}
-  sideEffects: None
-  admissionReviewVersions: [v1]
-END
-eventually 'created|unchanged|configured' k 1 apply -f webhook.yaml
-eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' on 1 binnacle doctor
-grep -q 'untrusted.example.com: .*certificate' last || fail "a webhook with a wrong certificate counts as reachable"
-! grep service.example.com last || fail "a Service with a ready endpoint counts as unreachable"
-eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
-
 step "each member is upgraded while a client writes"
 cp m1/binnacle-data/pki/{ca.crt,admin.crt,admin.key} .
 # Prints the status of the answer, or of curl.
@@ -194,6 +172,28 @@ for n in 1 2 3; do
   ready "$n"
   eventually 'leads; 3 of 3 members answer' on "$n" binnacle doctor
 done
+
+step "doctor names a webhook that does not answer"
+cat >m1/webhook.yaml <<END
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: guard}
+webhooks:
+- {name: url.example.com, clientConfig: {url: "https://192.168.7.4:1"}, sideEffects: None, admissionReviewVersions: [v1]}
+- name: service.example.com
+  clientConfig: {service: {namespace: default, name: kubernetes}, caBundle: $(base64 -w0 m1/binnacle-data/pki/ca.crt)}
+  sideEffects: None
+  admissionReviewVersions: [v1]
+- name: untrusted.example.com
+  clientConfig: {url: "https://192.168.7.1:6443"}
+  sideEffects: None
+  admissionReviewVersions: [v1]
+END
+eventually 'created|unchanged|configured' k 1 apply -f webhook.yaml
+eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' on 1 binnacle doctor
+grep -q 'untrusted.example.com: .*certificate' last || fail "a webhook with a wrong certificate counts as reachable"
+! grep service.example.com last || fail "a Service with a ready endpoint counts as unreachable"
+eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
 
 step "the CA and the key of service accounts are rotated, and a member is cut off meanwhile"
 eventually '^ey' k 1 create token default
