@@ -11,6 +11,7 @@ from compare.values import Json
 PLACEHOLDERS = {
     "<uid>": r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}",
     "<now>": r"20(?:2[1-9]|[3-9][0-9])-[0-9-]{5}T[0-9:.]+Z",
+    "<today>": r"20[0-9]{2}-[0-9]{2}-[0-9]{2}",
     "<address>": r"10\.0\.0\.[0-9]+",
     "<address6>": r"fd00:10::[0-9a-f]{3,4}",
     "<port>": r"3[0-2][0-9]{3}",
@@ -61,6 +62,9 @@ def masked_value(value: Json, name: str, extra: Iterable[str]) -> Json:
         return value
     if name in ("resourceVersion", "token", "continue") and value:
         return "<any>"
+    # The ConfigMap kube-apiserver-legacy-service-account-token-tracking has the day of the server's first start.
+    if name == "since" and re.fullmatch(PLACEHOLDERS["<today>"], value):
+        return "<today>"
     for pattern in extra:
         value = re.sub(pattern, "<any>", value)
     if len(value) < 9:
