@@ -104,9 +104,9 @@ def main() -> None:
     arguments = parser.parse_args()
     isolate()
 
-    check_slow_follower(arguments.program)
     check_logs(arguments.program, arguments.mib, arguments.value_bytes)
     check_snapshot(arguments.program, arguments.mib, arguments.value_bytes)
+    check_slow_follower(arguments.program)
 
 
 if __name__ == "__main__":
