@@ -43,7 +43,7 @@ pub(crate) async fn undelete(Undelete { since, since_revision, dry_run, subject 
 
 pub(crate) async fn revert(Revert { to, to_revision, exclude, yes, dry_run, subject }: Revert) -> Result<()> {
     let selection = subject.objects("revert")?;
-    // A script that captures all output may have inherited a terminal, but nobody would see the question.
+    // A script that captures all output may have inherited a terminal, but it would hide the question.
     let is_interactive = stdin().is_terminal() && (stdout().is_terminal() || stderr().is_terminal());
     let consent = match (dry_run, yes) {
         (true, _) => Consent::DryRun,
