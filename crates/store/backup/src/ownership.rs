@@ -76,6 +76,11 @@ impl fmt::Display for Owner {
     }
 }
 
+/// A joining member that replays the log also sees a single member for a while, but that is the first one.
+pub(crate) fn is_only_member(handle: &Handle) -> bool {
+    matches!(&handle.members()[..], [only] if only.id == handle.identity().member_id)
+}
+
 impl Archive {
     /// Whether this backup belongs to another copy of a single member. Call it before the first segment is written.
     pub(crate) async fn has_other_owner(&self, handle: &Handle) -> Result<bool, Error> {

@@ -23,7 +23,7 @@ use tracing::{error, warn};
 use crate::clock::{BARRIER_TIME_MAX, is_current, now_ms};
 use crate::file::Packing;
 use crate::messages::{Body, Head, MetaRow, State};
-use crate::ownership::Owner;
+use crate::ownership::{Owner, is_only_member};
 use crate::record::Record;
 use crate::shared::{Shared, Written};
 use crate::spans::Timing;
@@ -171,7 +171,7 @@ impl Writer<'_> {
             return Ok(());
         }
 
-        let answers_claims = (self.is_writer || handle.members().len() == 1) && self.has(sample);
+        let answers_claims = (self.is_writer || is_only_member(handle)) && self.has(sample);
         let is_claimed = answers_claims && archive.is_claimed(self.tail.segment).await;
         self.is_writer |= is_claimed;
         let is_idle_due = self.is_writer
@@ -236,7 +236,7 @@ impl Writer<'_> {
         }
         archive.check_encryption().await?;
         let handle = &self.shared.handle;
-        let is_alone = handle.members().len() == 1;
+        let is_alone = is_only_member(handle);
         if is_alone && archive.has_other_owner(handle).await? {
             warn!(
                 backup = archive.id,
