@@ -87,7 +87,7 @@ pub(crate) struct Peers {
     reverse: Mutex<HashMap<u64, Arc<ReverseRequests>>>,
     pub retained: RetainedEntries,
     /// The stream to a follower ends if that follower needs earlier entries than this one (purge.rs).
-    pub first_streamed: AtomicU64,
+    pub first_streamed: tokio::sync::watch::Sender<u64>,
     fatal: Fatal,
 }
 
@@ -130,7 +130,7 @@ impl Peers {
             tickets: Tickets::default(),
             reverse: Mutex::default(),
             retained: RetainedEntries::default(),
-            first_streamed: AtomicU64::new(0),
+            first_streamed: Default::default(),
             fatal,
         })
     }

@@ -87,7 +87,7 @@ pub(crate) async fn run(
         if by_size.is_some()
             && storage.log.wal().size_bytes() > SizeLimits::of(&cluster, &storage).retained_bytes
         {
-            cluster.peers.first_streamed.store(wanted, Ordering::Relaxed);
+            cluster.peers.first_streamed.send_replace(wanted);
         }
         counters.log_purges.fetch_add(1, Ordering::Relaxed);
         // etcd's text, here and below; its tools and tests expect it.

@@ -204,10 +204,10 @@ impl Worker {
     }
 
     /// The file also grows while a snapshot or a backup pins its pages. Without a copy, a nearly empty store could
-    /// refuse puts from then on.
+    /// refuse puts from then on. The copy must begin early, because a pinned file keeps its space after it is replaced.
     pub(super) fn defragment_if_short(&mut self, disk: FileSystem) {
         let overhead_bytes = self.state.with_core(|core| core.store.overhead_bytes());
-        if disk.free_bytes >= 2 * disk.reserve_bytes() + overhead_bytes || self.defragmenter.is_copying() {
+        if disk.free_bytes >= 3 * disk.reserve_bytes() + overhead_bytes || self.defragmenter.is_copying() {
             return;
         }
 

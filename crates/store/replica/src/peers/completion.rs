@@ -11,9 +11,10 @@ use std::task::{Poll, ready};
 
 use futures_util::{Stream, StreamExt as _, stream};
 use openraft::errors::{RPCError, Unreachable};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio_stream::wrappers::WatchStream;
 
-use crate::raft_types::{AppendRequest, AppendResult, LogId, TypeConfig};
+use crate::raft_types::{AppendRequest, AppendResult, LogId, TypeConfig, next_index};
 
 type Answer = Result<AppendResult, RPCError<TypeConfig>>;
 
@@ -39,6 +40,30 @@ pub(super) fn requests(
         Poll::Pending
     });
     (requests, Completion(end))
+}
+
+/// Fails as soon as the follower needs entries before `first_streamed`, so that it gets a snapshot. Waiting for its next
+/// answer would let the log grow for as long as a batch takes on a slow link.
+pub(super) fn fail_if_lagging(
+    mut answers: impl Stream<Item = Answer> + Unpin,
+    mut first_needed: u64,
+    first_streamed: watch::Receiver<u64>,
+) -> impl Stream<Item = Answer> + Unpin {
+    let mut limits = WatchStream::from_changes(first_streamed);
+    stream::poll_fn(move |context| {
+        while let Poll::Ready(Some(first_streamed)) = limits.poll_next_unpin(context) {
+            if first_needed < first_streamed {
+                let reason = Unreachable::from_string("the follower lags by more than the log may hold");
+                return Poll::Ready(Some(Err(RPCError::Unreachable(reason))));
+            }
+        }
+
+        let answer = ready!(answers.poll_next_unpin(context));
+        if let Some(Ok(Ok(matching))) = &answer {
+            first_needed = next_index(matching.as_ref());
+        }
+        Poll::Ready(answer)
+    })
 }
 
 impl Completion {

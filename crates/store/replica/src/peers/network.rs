@@ -106,18 +106,6 @@ impl Connection {
         Ok(response)
     }
 
-    /// Fails if the follower is too far behind. It then gets a snapshot.
-    fn decode_streamed(&self, answer: bytes::Bytes) -> Rpc<AppendResult> {
-        let result = codec::append_result(answer).map_err(|error| malformed(&error))?;
-        let first_streamed = self.network.peers.first_streamed.load(Ordering::Relaxed);
-        if result.as_ref().is_ok_and(|matching| next_index(matching.as_ref()) < first_streamed) {
-            return Err(RPCError::Unreachable(Unreachable::from_string(
-                "the follower lags by more than the log may hold",
-            )));
-        }
-        Ok(result)
-    }
-
     fn failed(&self, status: &tonic::Status) -> RPCError<TypeConfig> {
         self.network.peers.record_failure(self.target, status);
         RPCError::Unreachable(Unreachable::from_string(format!("{:x}: {}", self.target, status.message())))
@@ -203,6 +191,8 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 return Ok(only(Err(conflict)));
             }
 
+            let first_needed = next_index(first.prev_log_id.as_ref());
+            let first_streamed = self.network.peers.first_streamed.subscribe();
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
             let (input, completion) = completion::requests(input);
             let direct = link.open(ticket).await;
@@ -218,7 +208,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 Some(stream) => {
                     let answers = direct::exchange(stream, requests, link.connector.dead_after());
                     Box::pin(answers.map(move |answer| match answer {
-                        Ok(answer) => self.decode_streamed(answer),
+                        Ok(answer) => codec::append_result(answer).map_err(|error| malformed(&error)),
                         Err(error) => Err(self.failed(&tonic::Status::unavailable(error.to_string()))),
                     })) as BoxStream<'s, _>
                 }
@@ -227,12 +217,16 @@ impl NetStreamAppend<TypeConfig> for Connection {
                     let response = link.data.clone().append(request).await;
                     let answers = response.map_err(|status| self.failed(&status))?.into_inner();
                     Box::pin(answers.map(move |answer| match answer {
-                        Ok(answer) => self.decode_streamed(answer.payload),
+                        Ok(answer) => codec::append_result(answer.payload).map_err(|error| malformed(&error)),
                         Err(status) => Err(self.failed(&status)),
                     }))
                 }
             };
-            Ok(Box::pin(completion.answers(answers)))
+            Ok(Box::pin(completion.answers(completion::fail_if_lagging(
+                answers,
+                first_needed,
+                first_streamed,
+            ))))
         })
     }
 }
