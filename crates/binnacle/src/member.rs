@@ -127,6 +127,8 @@ pub(crate) struct Running {
     clients: tokio::task::JoinSet<Result<()>>,
     /// Cancelled to stop the API server, after the scheduler and the controllers have ended.
     serving: CancellationToken,
+    /// Stops the API server's watch of the store, which requests need until the connections are drained.
+    drained: CancellationToken,
     api_ended: oneshot::Receiver<Result<()>>,
     workers: Workers,
 }
@@ -152,7 +154,7 @@ impl Running {
         let StoreThread { started: store_started, ended: store_ended } =
             start_store(&plan, plan.store_config(&certificates)?, shutdown.clone(), ended.clone())?;
         let workers = Workers::start().context("cannot start the threads of the controllers")?;
-        let serving = CancellationToken::new();
+        let (serving, drained) = (CancellationToken::new(), CancellationToken::new());
         let config = plan.apiserver_config(pki, &certificates, log_dir)?;
         let tls = apiserver::server_config(&config).context("cannot use the API server's certificate")?;
         let starting = async {
@@ -168,7 +170,7 @@ impl Running {
                 roster.register(&plan.name, &plan.api_url()).await?;
             }
             plan.rehearsal.fill_store(roster.client(), &config, log_dir).await?;
-            let api = apiserver::start(config.clone(), roster.client(), serving.clone()).await?;
+            let api = apiserver::start(config.clone(), roster.client(), drained.clone()).await?;
             let admin = local_client(&api, "binnacle:member", &["system:masters"], "binnacle-up");
             let plan = Arc::new(service_cidr::adopt_stored(&plan, &admin).await);
             certificates::issue_all(&plan, pki)?;
@@ -184,7 +186,7 @@ impl Running {
         let (api, roster, admin, plan, tls) = match api {
             Ok(started) => started,
             Err(error) => {
-                serving.cancel();
+                drained.cancel();
                 shutdown.cancel();
                 store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")))?;
                 return Err(error);
@@ -219,8 +221,18 @@ impl Running {
         clients.spawn_on(follow_controllers(&live, &api, &parts, &ended), &workers.handle);
         clients.spawn(certificates::renew(live.plan.subscribe(), pki.clone(), parts));
         unless_started.disarm();
-        let running =
-            Running { ended, roster, live, shutdown, store_ended, clients, serving, api_ended, workers };
+        let running = Running {
+            ended,
+            roster,
+            live,
+            shutdown,
+            store_ended,
+            clients,
+            serving,
+            drained,
+            api_ended,
+            workers,
+        };
         let usable = async {
             set_up.transpose()?;
             if !rejoins {
@@ -265,6 +277,7 @@ impl Running {
             (ended, ()) = drained => ended.unwrap_or_else(|_| Err(anyhow!("the API server panicked"))),
             () = enough => Ok(()),
         });
+        self.drained.cancel();
         self.shutdown.cancel();
         let store = self.store_ended.await.unwrap_or_else(|_| Err(anyhow!("the store's thread panicked")));
         self.workers.stop().await;
