@@ -144,12 +144,20 @@ fn run_on(
     }))
 }
 
+/// Joins an error and its causes. Many errors already end with their cause, which is then not repeated.
+fn describe(error: &anyhow::Error) -> String {
+    error.chain().skip(1).fold(error.to_string(), |text, cause| {
+        let cause = format!(": {cause}");
+        if text.ends_with(&cause) { text } else { text + &cause }
+    })
+}
+
 #[expect(clippy::print_stderr, reason = "the command's answer")]
 fn exit_code(result: anyhow::Result<impl Termination>) -> ExitCode {
     match result {
         Ok(outcome) => outcome.report(),
         Err(error) => {
-            eprintln!("binnacle: {}", terminal::printable_lines(&format!("{error:#}")));
+            eprintln!("binnacle: {}", terminal::printable_lines(&describe(&error)));
             ExitCode::FAILURE
         }
     }
