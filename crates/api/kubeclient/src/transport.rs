@@ -54,7 +54,13 @@ pub struct Transport {
 impl Transport {
     /// Connects at the first request, which also reports network errors.
     pub fn connect(endpoint: Endpoint) -> Result<Transport, EndpointError> {
-        remote::Remote::new(endpoint).map(Transport::of_remote)
+        remote::Remote::new(endpoint, dialer::Route::Direct).map(Transport::of_remote)
+    }
+
+    /// Like `connect`, but follows `HTTPS_PROXY` and `NO_PROXY`. This is for commands, not for members and nodes.
+    #[doc(hidden)]
+    pub fn connect_like_kubectl(endpoint: Endpoint) -> Result<Transport, EndpointError> {
+        remote::Remote::new(endpoint, dialer::Route::Environment).map(Transport::of_remote)
     }
 
     fn of_remote(remote: remote::Remote) -> Transport {

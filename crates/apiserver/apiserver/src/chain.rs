@@ -133,6 +133,9 @@ async fn with_recovery_and_deadline(
         }
     };
     render::warn(&mut response, &audit.warnings());
+    if let (Some(deadline), Origin::Network { .. }) = (deadline, origin) {
+        response.extensions_mut().insert(listener::ResponseDeadline(deadline));
+    }
     response
 }
 

@@ -308,6 +308,8 @@ pub fn verify_tls12_signature(
     signed: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
+    // In TLS 1.2 a client signs the handshake messages themselves.
+    let message = &*crate::server_name::restore(message);
     let Some(info) = version1_key(certificate) else {
         return rustls::crypto::verify_tls12_signature(message, certificate, signed, algorithms);
     };

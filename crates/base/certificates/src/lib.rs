@@ -11,6 +11,7 @@ mod anchors;
 mod der;
 mod p521;
 mod pem;
+mod server_name;
 mod suites;
 mod system;
 #[doc(hidden)]
@@ -21,5 +22,6 @@ pub use anchors::{
 };
 pub use p521::provider;
 pub use pem::{Unusable, certificate_pem, certificates, client_warning, key_pair, private_key};
+pub use server_name::hide_invalid_server_name;
 pub use suites::{UnknownSuite, cipher_suite, provider_with_suites};
-pub use system::system_authorities;
+pub use system::{load_system_roots, system_authorities};

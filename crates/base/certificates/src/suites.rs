@@ -47,6 +47,7 @@ pub fn cipher_suite(name: &str) -> Result<Option<CipherSuite>, UnknownSuite> {
 /// The crypto provider, restricted to the chosen suites in their order. No choice allows all.
 pub fn provider_with_suites(chosen: &[CipherSuite]) -> CryptoProvider {
     let mut provider = crate::provider();
+    provider.cipher_suites.clone_from(&crate::server_name::CIPHER_SUITES);
     if !chosen.is_empty() {
         let all = std::mem::take(&mut provider.cipher_suites);
         provider.cipher_suites.extend(all.iter().filter(|suite| suite.tls13().is_some()));

@@ -1,5 +1,9 @@
 //! The CAs that the system trusts.
 
+use std::sync::LazyLock;
+
+use rustls::RootCertStore;
+
 /// macOS has the last one. Source: Go's crypto/x509/root_linux.go.
 const SYSTEM_AUTHORITIES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -17,4 +21,17 @@ pub fn system_authorities() -> Option<Vec<u8>> {
         return std::fs::read(path).ok();
     }
     SYSTEM_AUTHORITIES.iter().find_map(|path| std::fs::read(path).ok())
+}
+
+/// Reads the system's CAs once. Certificates that rustls cannot parse are skipped, as in Go.
+#[doc(hidden)]
+pub fn load_system_roots() -> RootCertStore {
+    static ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
+        let mut roots = RootCertStore::empty();
+        if let Some(pem) = system_authorities() {
+            roots.add_parsable_certificates(crate::certificates(&pem).unwrap_or_default());
+        }
+        roots
+    });
+    ROOTS.clone()
 }

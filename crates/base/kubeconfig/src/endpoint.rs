@@ -25,7 +25,7 @@ pub struct Endpoint {
     pub tls_server_name: Option<String>,
     /// Accept any server certificate. Logs a warning.
     pub insecure_skip_tls_verify: bool,
-    /// `http://` (CONNECT) or `socks5://` proxy.
+    /// `http://`, `https://` or `socks5://` proxy.
     pub proxy_url: Option<String>,
 }
 

@@ -66,6 +66,7 @@ impl Endpoint {
         if let Some(value) = self.authorization()? {
             request.headers_mut().insert(AUTHORIZATION, value);
         }
+        self.connector.route.authorize(&request.uri().clone(), request.headers_mut());
         match self.pool.request(request).await {
             Ok(answer) => Ok(answer.map(|body| body.map_err(BoxError::from).boxed_unsync())),
             Err(error) => Err(failure(call, &error)),

@@ -3,33 +3,24 @@
 //! Errors have the texts of Go's `net`, `crypto/tls` and `crypto/x509`.
 
 use std::io;
-use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dialer::{DialError, HttpStream, Io, Route};
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt, TryFutureExt};
 use http::Uri;
-use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use platform::SocketPurpose;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::{Body, Resolver, Service};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an address is tried alone. Source: RFC 8305, section 8.
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// Addresses of one host that are tried. All of them have begun before the timeout.
-const ADDRESSES_MAX: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Source: apimachinery util/net `SetTransportDefaults`, client-go transport cache.
 const IDLE_CONNECTIONS_MAX: usize = 25;
@@ -46,17 +37,13 @@ pub(crate) struct Connector {
     /// The Service to connect to instead of the URL's host.
     pub(crate) service: Option<(Service, Resolver)>,
     pub(crate) tunnel: Option<Tunnel>,
+    pub(crate) route: Route,
 }
 
 /// Why no connection was opened. Nothing was sent.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct NotConnected(pub(crate) String);
-
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-
-pub(crate) struct Stream(TokioIo<Box<dyn Io>>);
 
 pub(crate) type Pool = Client<Connector, Body>;
 
@@ -69,17 +56,22 @@ pub(crate) fn pool(connector: Connector) -> Pool {
 }
 
 impl Connector {
-    pub(crate) async fn connect(self, url: Uri) -> Result<Box<dyn Io>, NotConnected> {
+    pub(crate) async fn connect(self, url: Uri) -> Result<HttpStream, NotConnected> {
         let secure = url.scheme_str() == Some("https");
         let host = url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
         let (to_host, to_port) = match &self.service {
             Some((service, resolver)) => resolver(service).map_err(NotConnected)?,
             None => (host.clone(), url.port_u16().unwrap_or(if secure { 443 } else { 80 })),
         };
+        let proxy_failed = |error: io::Error| NotConnected(error.to_string());
+        let proxy = self.route.choose_proxy(&url).map_err(proxy_failed)?;
         let opened = async {
-            let tcp: Box<dyn Io> = match &self.tunnel {
-                Some(tunnel) => tunnel(&to_host, to_port).await?,
-                None => Box::new(dial(&to_host, to_port).await?),
+            let tcp = match (&self.tunnel, &proxy) {
+                (Some(tunnel), _) => HttpStream::new(tunnel(&to_host, to_port).await?),
+                (None, Some(proxy)) => {
+                    proxy.connect(&url, self.tls.as_deref()).await.map_err(proxy_failed)?
+                }
+                (None, None) => HttpStream::new(Box::new(dial(&to_host, to_port).await?)),
             };
             if !secure {
                 return Ok(tcp);
@@ -89,79 +81,32 @@ impl Connector {
                 Some(name) => name,
                 None => ServerName::try_from(host).map_err(|error| NotConnected(error.to_string()))?,
             };
-            let tls =
-                TlsConnector::from(config).connect(name, tcp).await.map_err(|error| tls_error(&error))?;
-            Ok(Box::new(tls) as Box<dyn Io>)
+            let tls = TlsConnector::from(config)
+                .connect(name, tcp.into_inner())
+                .await
+                .map_err(|error| tls_error(&error))?;
+            Ok(HttpStream::new(Box::new(tls)))
         };
         match tokio::time::timeout(CONNECT_TIMEOUT, opened).await {
             Ok(result) => result,
-            Err(_) => Err(NotConnected(format!("dial tcp {to_host}:{to_port}: i/o timeout"))),
+            Err(_) => {
+                let through = proxy.map(|proxy| format!(" through {proxy}")).unwrap_or_default();
+                Err(NotConnected(format!("dial tcp {to_host}:{to_port}{through}: i/o timeout")))
+            }
         }
     }
 }
 
 async fn dial(host: &str, port: u16) -> Result<TcpStream, NotConnected> {
-    let found = tokio::net::lookup_host((host, port)).await;
-    let addresses = alternating(found.map(Iterator::collect).unwrap_or_default());
-    match first_of(addresses).await {
-        Some(result) => result,
-        None => Err(NotConnected(format!("dial tcp: lookup {host}: no such host"))),
-    }
-}
-
-/// Puts IPv6 and IPv4 addresses by turns, because often only one of the protocols works.
-fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    let first_is_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
-    let (preferred, others): (Vec<_>, Vec<_>) =
-        addresses.into_iter().partition(|address| address.is_ipv4() == first_is_ipv4);
-    let (mut preferred, mut others) = (preferred.into_iter(), others.into_iter());
-    let mut order = Vec::new();
-    while order.len() < ADDRESSES_MAX {
-        let before = order.len();
-        order.extend(preferred.next());
-        order.extend(others.next());
-        if order.len() == before {
-            break;
+    Err(NotConnected(match dialer::dial((host, port)).await {
+        // One HTTP/2 client can cause hundreds of these connections, for example by following logs.
+        Ok(stream) if SocketPurpose::Support.fits_file_budget(&stream) => return Ok(stream),
+        Ok(_) => format!("dial tcp {host}:{port}: socket: too many open files"),
+        Err(DialError::Lookup(_)) => format!("dial tcp: lookup {host}: no such host"),
+        Err(DialError::Connect(address, error)) => {
+            format!("dial tcp {address}: connect: {}", go_text(&error))
         }
-    }
-    order
-}
-
-/// Returns the first connection that is established. The next address is tried when one has failed, and in parallel to
-/// those that have not answered after `NEXT_ADDRESS_AFTER`. The error is that of the first address that failed; `None`
-/// means that there are no addresses.
-async fn first_of(addresses: Vec<SocketAddr>) -> Option<Result<TcpStream, NotConnected>> {
-    let mut waiting = addresses.into_iter();
-    let mut attempts = FuturesUnordered::new();
-    let mut failure = None;
-    loop {
-        attempts.extend(waiting.next().map(connect));
-        let next_is_due = async {
-            match waiting.len() {
-                0 => std::future::pending().await,
-                _ => tokio::time::sleep(NEXT_ADDRESS_AFTER).await,
-            }
-        };
-        tokio::select! {
-            ended = attempts.next() => match ended {
-                Some(Ok(stream)) => return Some(Ok(stream)),
-                Some(Err(error)) => _ = failure.get_or_insert(error),
-                None => return failure.map(Err),
-            },
-            () = next_is_due => {}
-        }
-    }
-}
-
-async fn connect(address: SocketAddr) -> Result<TcpStream, NotConnected> {
-    match TcpStream::connect(address).await {
-        Ok(stream) => {
-            // If this fails, responses are delayed but correct.
-            let _ = stream.set_nodelay(true);
-            Ok(stream)
-        }
-        Err(error) => Err(NotConnected(format!("dial tcp {address}: connect: {}", go_text(&error)))),
-    }
+    }))
 }
 
 fn go_text(error: &io::Error) -> String {
@@ -210,80 +155,15 @@ fn short_name(name: &str) -> &str {
 }
 
 impl tower::Service<Uri> for Connector {
-    type Response = Stream;
+    type Response = HttpStream;
     type Error = NotConnected;
-    type Future = BoxFuture<'static, Result<Stream, NotConnected>>;
+    type Future = BoxFuture<'static, Result<HttpStream, NotConnected>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), NotConnected>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        Box::pin(self.clone().connect(url).map_ok(|stream| Stream(TokioIo::new(stream))))
-    }
-}
-
-impl Connection for Stream {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-impl Read for Stream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().0).poll_read(context, buffer)
-    }
-}
-
-impl Write for Stream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().0).poll_write(context, buffer)
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().0).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().0).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::net::{TcpListener, TcpSocket};
-
-    #[tokio::test]
-    async fn an_address_that_does_not_answer_holds_nobody_up() {
-        // The kernel answers no second connection while nobody accepts the first one.
-        let silent = TcpSocket::new_v4().unwrap();
-        silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let silent = silent.listen(0).unwrap();
-        let full = silent.local_addr().unwrap();
-        let _first = TcpStream::connect(full).await.unwrap();
-        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let live = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let live = live.local_addr().map(|address| (live, address)).unwrap();
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, first_of(vec![full, closed, live.1])).await;
-        let stream = connected.expect("waits for the first address").unwrap().unwrap();
-        assert_eq!(stream.peer_addr().unwrap(), live.1);
-        let refused = first_of(vec![closed]).await.unwrap().unwrap_err().to_string();
-        assert_eq!(refused, format!("dial tcp {closed}: connect: connection refused"));
-        assert!(first_of(Vec::new()).await.is_none());
-    }
-
-    #[test]
-    fn both_families_are_tried_early() {
-        let addresses =
-            |text: &[&str]| text.iter().map(|text| text.parse().unwrap()).collect::<Vec<SocketAddr>>();
-        let found = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1", "10.0.0.2:1"]);
-        let order = addresses(&["[::1]:1", "10.0.0.1:1", "[::2]:1", "10.0.0.2:1", "[::3]:1"]);
-        assert_eq!(alternating(found), order);
-        assert_eq!(alternating(addresses(&["10.0.0.1:1"; 99])).len(), ADDRESSES_MAX);
+        Box::pin(self.clone().connect(url))
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dialer::Route;
 use http::Uri;
 use http::header::HeaderValue;
 use monitoring::ClientRequests;
@@ -55,6 +56,7 @@ impl Endpoint {
             server_name,
             service: options.service,
             tunnel: None,
+            route: Route::Direct,
         };
         let authorization = Arc::new(Sent::new(options.authorization)?);
         Ok(Endpoint { url, pool: pool(connector.clone()), connector, authorization, requests: None })
@@ -78,6 +80,7 @@ impl Endpoint {
         match config["url"].as_str() {
             Some(url) if url.starts_with("https://") => {
                 Endpoint::new(Options { url: url.to_owned(), trust, ..Options::default() })
+                    .map(Endpoint::use_environment_proxy)
             }
             Some(_) => Err(ConfigError::NotHttps),
             None => Err(ConfigError::NoAddress),
@@ -98,9 +101,10 @@ impl Endpoint {
     }
 
     /// The server of the current context of a parsed kubeconfig. File names in it are relative to `directory`.
-    /// Unsupported settings (exec plugins and proxies) are refused.
+    /// Exec plugins are refused.
     pub fn from_kubeconfig(config: &Value, directory: &Path) -> Result<Endpoint, ConfigError> {
-        Endpoint::new(crate::kubeconfig::options(config, directory)?)
+        let (options, route) = crate::kubeconfig::options(config, directory)?;
+        Ok(Endpoint::new(options)?.with_route(route))
     }
 
     /// Another server with the same trust and credentials, which shares the pool of connections. `url` as in `Options`.
@@ -113,8 +117,19 @@ impl Endpoint {
         Endpoint { requests: Some(requests.clone()), ..self }
     }
 
+    /// Follows `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`. This is for servers outside the cluster.
+    #[doc(hidden)]
+    pub fn use_environment_proxy(self) -> Endpoint {
+        self.with_route(Route::Environment)
+    }
+
+    fn with_route(self, route: Route) -> Endpoint {
+        let connector = Connector { route, ..self.connector };
+        Endpoint { pool: pool(connector.clone()), connector, ..self }
+    }
+
     pub(crate) fn with_tunnel(self, tunnel: Tunnel) -> Endpoint {
-        let connector = Connector { tunnel: Some(tunnel), ..self.connector };
+        let connector = Connector { tunnel: Some(tunnel), route: Route::Direct, ..self.connector };
         Endpoint { pool: pool(connector.clone()), connector, ..self }
     }
 
@@ -180,7 +195,7 @@ fn parse_url(text: &str) -> Result<Uri, ConfigError> {
     });
     url.ok_or_else(|| {
         // The part before an @ may be a password.
-        let shown = text.split_once('@').map_or(text, |(_, host)| host);
+        let shown = text.rsplit_once('@').map_or(text, |(_, host)| host);
         ConfigError::Url { url: shown.to_owned() }
     })
 }

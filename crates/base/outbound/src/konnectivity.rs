@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 
 use bytes::Bytes;
+use dialer::Io;
 use futures_util::{SinkExt, StreamExt, TryStreamExt, stream};
 use http::uri::PathAndQuery;
 use prost::Message;
@@ -17,7 +18,6 @@ use tokio_util::sync::PollSender;
 use tonic::client::Grpc;
 use tonic_prost::ProstCodec;
 
-use crate::connector::Io;
 use crate::grpc::unix_channel;
 
 /// Written packets that may wait for the server.

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dialer::Route;
 use kubeconfig::{Credentials, KubeConfig, Named};
 use serde_json::Value;
 
 use crate::{Authorization, ConfigError, Identity, Options, Trust, tls};
 
-pub(crate) fn options(config: &Value, directory: &Path) -> Result<Options, ConfigError> {
+pub(crate) fn options(config: &Value, directory: &Path) -> Result<(Options, Route), ConfigError> {
     let config = KubeConfig::from_tree(config.clone(), directory)
         .map_err(|error| ConfigError::Kubeconfig(format!("is not valid: {error}")))?;
 
@@ -21,11 +22,7 @@ pub(crate) fn options(config: &Value, directory: &Path) -> Result<Options, Confi
     let nobody = Credentials::default();
     let user = if context.user.is_empty() { &nobody } else { find(&config.users, "user", &context.user)? };
 
-    for (field, is_set) in [
-        ("exec", user.exec.is_some()),
-        ("auth-provider", user.auth_provider.is_some()),
-        ("proxy-url", cluster.proxy_url.is_some()),
-    ] {
+    for (field, is_set) in [("exec", user.exec.is_some()), ("auth-provider", user.auth_provider.is_some())] {
         if is_set {
             return Err(ConfigError::Kubeconfig(format!("has {field}, which this server does not support")));
         }
@@ -37,14 +34,18 @@ pub(crate) fn options(config: &Value, directory: &Path) -> Result<Options, Confi
         bytes("certificate-authority", &cluster.certificate_authority_data, &cluster.certificate_authority)?
             .map_or(Trust::System, Trust::Authorities)
     };
-    Ok(Options {
+    let route = Route::Environment
+        .override_with(cluster.proxy_url.as_deref())
+        .map_err(|error| ConfigError::Kubeconfig(format!("is not valid: {error}")))?;
+    let options = Options {
         url: cluster.server.clone(),
         trust,
         identity: identity(user)?,
         authorization: authorization(user),
         server_name: cluster.tls_server_name.clone(),
         service: None,
-    })
+    };
+    Ok((options, route))
 }
 
 fn find<'a, T>(list: &'a [Named<T>], what: &str, name: &str) -> Result<&'a T, ConfigError> {

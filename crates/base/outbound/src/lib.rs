@@ -19,9 +19,9 @@
 //! [`Endpoint::call_json`] posts JSON and reads JSON, with a deadline and a limit on the answer's size.
 //! [`Endpoint::send`] streams any request and its answer, also one that upgrades the connection ([`upgraded`]).
 //!
-//! Invariants: a request goes only to the address that the configuration names. Redirects are not followed, and proxies
-//! of the environment are not used. Errors read like those of Go's client, which people search for, and contain no
-//! secrets. Not here: which server is behind a Service (the caller gives a [`Resolver`]), and what requests mean.
+//! Invariants: redirects are not followed. Services, pods and kubelets are never called through a proxy of the
+//! environment. Errors read like those of Go's client, which people search for, and contain no secrets.
+//! Not here: which server is behind a Service (the caller gives a [`Resolver`]), and what requests mean.
 
 mod client;
 mod connector;

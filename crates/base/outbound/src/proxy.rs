@@ -4,15 +4,12 @@
 
 use std::sync::Arc;
 
+use dialer::Io;
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::connector::{Io, NotConnected};
+use crate::connector::NotConnected;
 use crate::grpc::connect_unix;
 use crate::{ConfigError, Endpoint, Options, konnectivity};
-
-/// Limit of the proxy's response to CONNECT.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Cheap to clone. See `Endpoint::through`.
 #[derive(Debug, Clone)]
@@ -34,8 +31,6 @@ enum OpenError {
     NotConnected(#[from] NotConnected),
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("the proxy answered {status:?}")]
-    Refused { status: String },
     #[error("this cluster is a copy, and calls no address outside of it")]
     Closed,
 }
@@ -83,35 +78,14 @@ impl Proxy {
     }
 
     async fn open(&self, address: &str) -> Result<Box<dyn Io>, OpenError> {
-        let mut stream: Box<dyn Io> = match &*self.0 {
+        let stream: Box<dyn Io> = match &*self.0 {
             Kind::Closed => return Err(OpenError::Closed),
             Kind::Konnectivity(socket) => return Ok(konnectivity::tunnel(socket, address).await?),
             Kind::ConnectAtSocket(socket) => Box::new(connect_unix(socket).await?),
-            Kind::ConnectAtUrl(proxy) => proxy.connector.clone().connect(proxy.url.clone()).await?,
+            Kind::ConnectAtUrl(proxy) => {
+                proxy.connector.clone().connect(proxy.url.clone()).await?.into_inner()
+            }
         };
-        let status = ask_to_connect(&mut stream, address).await?;
-        match status.split(' ').nth(1) {
-            Some("200") => Ok(stream),
-            _ => Err(OpenError::Refused { status }),
-        }
+        Ok(dialer::request_tunnel(stream, address, None).await?)
     }
-}
-
-/// Returns the status line of the response.
-async fn ask_to_connect(stream: &mut Box<dyn Io>, address: &str) -> std::io::Result<String> {
-    // The address may come from an object that a client has written.
-    if !address.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(std::io::Error::other("the address has characters that cannot be sent"));
-    }
-    stream.write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    stream.flush().await?;
-    let mut head = Vec::new();
-    // Byte by byte, because what follows the head belongs to the tunnel.
-    while !head.ends_with(b"\r\n\r\n") {
-        if head.len() == HEAD_BYTES_MAX {
-            return Err(std::io::Error::other("the response to CONNECT is too long"));
-        }
-        head.push(stream.read_u8().await?);
-    }
-    Ok(String::from_utf8_lossy(&head).lines().next().unwrap_or_default().to_owned())
 }

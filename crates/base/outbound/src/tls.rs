@@ -1,7 +1,7 @@
 //! Trusted server certificates and our client certificate.
 
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, fs};
 
@@ -10,9 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use certificates::{AcceptAny, Anchors, ServerVerifier};
 use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
-use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, SignatureScheme};
 use serde_json::Value;
 
 use crate::ConfigError;
@@ -75,7 +74,7 @@ pub(crate) fn client_config(trust: &Trust, identity: &Identity) -> Result<Arc<Cl
     let builder = match trust {
         Trust::Anyone => builder.with_custom_certificate_verifier(Arc::new(AcceptAny::new(provider.clone()))),
         Trust::System => {
-            let roots = SYSTEM_ROOTS.clone();
+            let roots = certificates::load_system_roots();
             if roots.is_empty() {
                 return Err(ConfigError::NoRoots);
             }
@@ -166,13 +165,3 @@ impl ResolvesClientCert for FilePair {
         true
     }
 }
-
-/// Read once. Certificates that rustls cannot parse are skipped, as in Go.
-static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    if let Some(pem) = certificates::system_authorities() {
-        let list: Vec<CertificateDer<'static>> = certificates::certificates(&pem).unwrap_or_default();
-        roots.add_parsable_certificates(list);
-    }
-    roots
-});

@@ -5,6 +5,7 @@
 // Only for the crates of this workspace.
 #![doc(hidden)]
 
+mod file_budget;
 #[cfg(not(target_os = "macos"))]
 mod linux;
 #[cfg(target_os = "macos")]
@@ -13,6 +14,7 @@ mod metrics;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+pub use self::file_budget::SocketPurpose;
 #[cfg(not(target_os = "macos"))]
 use self::linux as system;
 #[cfg(target_os = "macos")]

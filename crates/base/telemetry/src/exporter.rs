@@ -132,7 +132,12 @@ fn channel(endpoint: &str) -> Result<Channel, ExportError> {
         endpoint.map(|endpoint| endpoint.connect_timeout(CALL_TIMEOUT).timeout(CALL_TIMEOUT))
     };
     Ok(match address(endpoint).ok_or_else(invalid)? {
-        Address::Host(host) => of_host(&host)?.connect_lazy(),
+        Address::Host(host) => {
+            of_host(&host)?.connect_with_connector_lazy(tower::service_fn(|url: http::Uri| async move {
+                let (host, port) = (url.host().unwrap_or_default(), url.port_u16().unwrap_or(80));
+                dialer::Route::Environment.connect_grpc(host, port).await.map(dialer::HttpStream::new)
+            }))
+        }
         Address::Socket(path) => {
             of_host("localhost")?.connect_with_connector_lazy(tower::service_fn(move |_| {
                 let connecting = UnixStream::connect(path.clone());

@@ -33,7 +33,7 @@ pub(crate) async fn run(options: Explain) -> Result<()> {
     let config = kubeconfig::choose(options.kubeconfig.as_deref(), context)?;
     let of_context = || config.context(context).ok().and_then(|context| context.namespace.clone());
     let namespace = options.namespace.clone().or_else(of_context).unwrap_or_else(|| "default".to_owned());
-    let transport = Transport::connect(kubeconfig::endpoint(&config, context)?)?;
+    let transport = Transport::connect_like_kubectl(kubeconfig::endpoint(&config, context)?)?;
     let client = Client::new(transport, "binnacle-explain").without_warnings();
     let answer = match question(&options, namespace.clone())? {
         Question::Pod(name) => pod::existing(&client, &options, &namespace, &name).await?,

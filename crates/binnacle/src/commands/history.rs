@@ -73,8 +73,10 @@ fn moment(revision: Option<i64>, time_ms: Option<i64>) -> Option<Moment> {
 async fn open(subject: &Subject) -> Result<Cluster> {
     let context = subject.access.context.as_deref();
     let config = kubeconfig::choose(subject.access.kubeconfig.as_deref(), context)?;
-    let client =
-        Client::new(Transport::connect(kubeconfig::endpoint(&config, context)?)?, "binnacle-undelete");
+    let client = Client::new(
+        Transport::connect_like_kubectl(kubeconfig::endpoint(&config, context)?)?,
+        "binnacle-undelete",
+    );
 
     let of_context = config.context(context).ok().and_then(|context| context.namespace.clone());
     let namespace = subject.namespace.clone().or(of_context).unwrap_or_else(|| "default".to_owned());

@@ -84,7 +84,8 @@ impl Cluster {
     }
 
     fn at(endpoint: Endpoint) -> Result<Cluster> {
-        let client = Client::new(Transport::connect(endpoint.clone())?, "binnacle").with_timeout(TIMEOUT);
+        let client =
+            Client::new(Transport::connect_like_kubectl(endpoint.clone())?, "binnacle").with_timeout(TIMEOUT);
         Ok(Cluster { endpoint, client })
     }
 

@@ -15,7 +15,7 @@ use crate::rehearse::route::{holders, set};
 pub(crate) async fn run(Routing { action, access }: Routing) -> Result<()> {
     let config = kubeconfig::choose(access.kubeconfig.as_deref(), access.context.as_deref())?;
     let client = Client::new(
-        Transport::connect(kubeconfig::endpoint(&config, access.context.as_deref())?)?,
+        Transport::connect_like_kubectl(kubeconfig::endpoint(&config, access.context.as_deref())?)?,
         "binnacle",
     );
     match action {

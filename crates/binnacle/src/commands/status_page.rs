@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use kubeclient::Endpoint;
+use kubeclient::{Endpoint, Transport};
 use supervise::Tasks;
 use terminal::{by_name, say};
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,13 @@ pub(crate) async fn run(options: StatusPage) -> Result<()> {
     let mut stop = signals::Stop::install()?;
     let Some(listener) = listen(options.listen)? else { bail!("--listen off leaves nothing to do") };
     kubeconfig::choose(options.kubeconfig.as_deref(), None)?;
-    let link = start(listener, options.kubeconfig, options.endpoints, stop.token())?;
+    let link = start(
+        listener,
+        options.kubeconfig,
+        options.endpoints,
+        Transport::connect_like_kubectl,
+        stop.token(),
+    )?;
     say(&format!("status page: {link}"));
     say("Anyone with this address can read the cluster as you do, except for Secrets. Ctrl-C stops the page");
     stop.wait().await;
@@ -44,7 +50,7 @@ pub(crate) fn beside(
     shutdown: CancellationToken,
 ) -> Result<Option<String>> {
     let Some(listener) = listen(address)? else { return Ok(None) };
-    start(listener, Some(kubeconfig.to_owned()), store, shutdown).map(Some)
+    start(listener, Some(kubeconfig.to_owned()), store, Transport::connect, shutdown).map(Some)
 }
 
 /// Without an address, a port that is in use is no error: the next one is taken.
@@ -66,6 +72,7 @@ fn start(
     listener: TcpListener,
     kubeconfig: Option<PathBuf>,
     store: Vec<String>,
+    connect: statuspage::Connect,
     shutdown: CancellationToken,
 ) -> Result<String> {
     let address: SocketAddr = listener.local_addr()?;
@@ -81,7 +88,7 @@ fn start(
             let turn = shutdown.child_token();
             let _close_connections = turn.clone().drop_guard();
             api = tokio::select! {
-                served = statuspage::serve_named(listener, config, name.clone(), turn) => return anyhow::Ok(served?),
+                served = statuspage::serve_named(listener, config, name.clone(), connect, turn) => return anyhow::Ok(served?),
                 renewed = renewed(kubeconfig.as_deref(), &api) => renewed,
             };
         }

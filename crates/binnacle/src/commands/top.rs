@@ -42,7 +42,7 @@ pub(crate) async fn run(options: Top) -> Result<()> {
     let config = kubeconfig::choose(options.kubeconfig.as_deref(), options.context.as_deref())?;
     let endpoint = kubeconfig::endpoint(&config, options.context.as_deref())?;
     let members = (!options.endpoints.is_empty()).then(|| Members::new(options.endpoints));
-    let client = Client::new(Transport::connect(endpoint)?, "binnacle-top");
+    let client = Client::new(Transport::connect_like_kubectl(endpoint)?, "binnacle-top");
     let (nodes, pods) = (client.api("", "v1", "nodes"), client.api("", "v1", "pods"));
     for api in [&nodes, &pods] {
         // An informer retries without an end. A missing right or a wrong address is reported at once.

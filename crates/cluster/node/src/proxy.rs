@@ -11,13 +11,14 @@ use anyhow::{Context as _, Result};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kubeclient::{Client, Endpoint, Transport};
+use listener::{Acceptor, KeepAlive, SocketPurpose};
 use machines::ancestry::Ancestry;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::warn;
 
 /// Not 6443, so that a machine can be a member and a node.
 pub const ADDRESS: &str = "127.0.0.1:6442";
@@ -113,14 +114,10 @@ impl Proxy {
 
     async fn accept(&self) {
         let tasks = Tasks::new("proxy");
+        let acceptor = Acceptor { purpose: SocketPurpose::Support, keepalive: KeepAlive::GO };
         loop {
-            match self.listener.accept().await {
-                Ok((client, _)) => tasks.spawn_isolated("connection", self.shared.clone().forward(client)),
-                Err(error) => {
-                    warn!(%error, "failed to accept a connection to the API server");
-                    sleep(RETRY_PAUSE).await;
-                }
-            }
+            let (client, _) = acceptor.accept(&self.listener).await;
+            tasks.spawn_isolated("connection", self.shared.clone().forward(client));
         }
     }
 
@@ -175,12 +172,6 @@ impl Shared {
 
     async fn forward(self: Arc<Self>, mut client: TcpStream) {
         let Ok((mut member, left)) = timeout(CONNECT_TIMEOUT, self.connect()).await else { return };
-        for stream in [&client, &member] {
-            if let Err(error) = stream.set_nodelay(true) {
-                debug!(%error, "failed to set TCP_NODELAY");
-            }
-        }
-
         // An error closes both connections, which tells the client.
         drop(left.run_until_cancelled(tokio::io::copy_bidirectional(&mut client, &mut member)).await);
     }
@@ -191,7 +182,7 @@ impl Shared {
             let chosen = changes.borrow_and_update().clone();
             if let Some(Chosen { url, left, .. }) = chosen {
                 let address = url.trim_start_matches("https://");
-                match left.run_until_cancelled(TcpStream::connect(address)).await {
+                match left.run_until_cancelled(dialer::dial(address)).await {
                     Some(Ok(stream)) => return (stream, left),
                     Some(Err(_)) => self.refused.notify_one(),
                     None => continue,

@@ -9,8 +9,13 @@ use kubeclient::{Client, Endpoint, EndpointError, Transport};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
+/// Decides whether the API server is reached through a proxy of the environment.
+#[doc(hidden)]
+pub type Connect = fn(Endpoint) -> Result<Transport, EndpointError>;
+
 pub(crate) struct Explainer {
     without_credentials: Endpoint,
+    connect: Connect,
     turn: Mutex<()>,
 }
 
@@ -39,8 +44,8 @@ impl ExplainError {
 }
 
 impl Explainer {
-    pub(crate) fn new(without_credentials: Endpoint) -> Explainer {
-        Explainer { without_credentials, turn: Mutex::new(()) }
+    pub(crate) fn new(without_credentials: Endpoint, connect: Connect) -> Explainer {
+        Explainer { without_credentials, connect, turn: Mutex::new(()) }
     }
 
     /// `own` is the transport with the page's credentials, if the viewer has the page's own token.
@@ -57,8 +62,7 @@ impl Explainer {
             let (token, (namespace, name)) = token.zip(names).ok_or(ExplainError::Request)?;
             let viewer =
                 Endpoint { bearer_token: Some(token.to_owned()), ..self.without_credentials.clone() };
-            let client =
-                Client::new(own.map_or_else(|| Transport::connect(viewer), Ok)?, "binnacle-status-page");
+            let client = Client::new(own.map_or_else(|| (self.connect)(viewer), Ok)?, "binnacle-status-page");
             let pod = client.api("", "v1", "pods").namespace(namespace).get(name).await?;
             let _turn = self.turn.lock().await;
             let account = scheduler::account::account(&client, &pod, "").await?;

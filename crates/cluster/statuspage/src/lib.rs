@@ -22,6 +22,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kubeclient::{Body, BoxError, Endpoint, EndpointError, Transport, full_body};
+use listener::{Acceptor, KeepAlive, SocketPurpose};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use supervise::Tasks;
@@ -30,6 +31,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
+pub use explain::Connect;
 pub use members::{MEMBERS_PATH, Members};
 
 const JSON: &str = "application/json";
@@ -79,7 +81,7 @@ pub fn serve(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), EndpointError>> {
     let name = config.api.servers.first().cloned().unwrap_or_default();
-    serve_named(listener, config, name, shutdown)
+    serve_named(listener, config, name, Transport::connect, shutdown)
 }
 
 /// The page shows `name` for the cluster, in place of the address of its server.
@@ -88,16 +90,18 @@ pub fn serve_named(
     listener: TcpListener,
     config: Config,
     name: String,
+    connect: Connect,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), EndpointError>> {
     // Boxed, so that it is compiled once, with this crate.
-    Box::pin(serve_unboxed(listener, config, name, shutdown))
+    Box::pin(serve_unboxed(listener, config, name, connect, shutdown))
 }
 
 async fn serve_unboxed(
     listener: TcpListener,
     config: Config,
     name: String,
+    connect: Connect,
     shutdown: CancellationToken,
 ) -> Result<(), EndpointError> {
     let without_credentials = Endpoint {
@@ -110,26 +114,18 @@ async fn serve_unboxed(
     };
     let server = Arc::new(Server {
         name,
-        own: Transport::connect(config.api)?,
-        viewers: Transport::connect(without_credentials.clone())?,
-        explainer: explain::Explainer::new(without_credentials),
+        own: connect(config.api)?,
+        viewers: connect(without_credentials.clone())?,
+        explainer: explain::Explainer::new(without_credentials, connect),
         token: Sha256::digest(config.token.as_bytes()).into(),
         members: (!config.store.is_empty()).then(|| Members::new(config.store)),
     });
     let (places, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("status page"));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
-        let stream = tokio::select! {
-            () = shutdown.cancelled() => return Ok(()),
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to accept a connection to the status page");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            },
-        };
+        let acceptor = Acceptor { purpose: SocketPurpose::Client, keepalive: KeepAlive::GO };
+        let accepted = shutdown.run_until_cancelled(acceptor.accept(&listener)).await;
+        let Some((stream, _)) = accepted else { return Ok(()) };
         let connection = connection(server.clone(), stream);
         let shutdown = shutdown.clone();
         tasks.spawn_isolated("connection", async move {

@@ -6,7 +6,6 @@
 mod access;
 mod certificate;
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,26 +13,25 @@ use std::time::Duration;
 
 use apimachinery::Value;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Bytes;
+use listener::{
+    Acceptor, Body, Connection, Handler, Handshake, HandshakeLimits, Handshakes, KeepAlive, Limits,
+    SocketPurpose,
+};
 use monitoring::HealthIndicators;
+use rustls::ServerConfig;
 use supervise::Tasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 pub(crate) use access::Authorizer;
 use access::Refusal;
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const CONNECTIONS_MAX: usize = 64;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
 /// Includes the time for permission checks by the API server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -71,7 +69,7 @@ pub enum BindError {
 
 pub struct Server {
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    tls: Arc<ServerConfig>,
     pages: Arc<Pages>,
 }
 
@@ -89,10 +87,10 @@ impl Server {
     ) -> Result<Server, BindError> {
         let tls = certificate::tls(&options)?;
         let address = SocketAddr::new(options.address, options.port);
-        let listener = TcpListener::bind(address).await;
+        let listener = listener::bind(address, false, listener::BACKLOG);
         let listener = listener.map_err(|source| BindError::Listen { address, source })?;
         let pages = Arc::new(Pages { content, access, indicators: HealthIndicators::default() });
-        Ok(Server { listener, acceptor: TlsAcceptor::from(tls), pages })
+        Ok(Server { listener, tls, pages })
     }
 
     /// Runs `work`, and serves meanwhile.
@@ -113,49 +111,48 @@ impl Server {
         if let Ok(address) = self.listener.local_addr() {
             info!(%address, "serving metrics and health");
         }
-        while let Some(Ok(place)) = shutdown.run_until_cancelled(places.clone().acquire_owned()).await {
-            let stream = match shutdown.run_until_cancelled(self.listener.accept()).await {
-                None => return,
-                Some(Ok((stream, _))) => stream,
-                Some(Err(error)) => {
-                    // Out of file descriptors or memory: connections that exist get time to end.
-                    warn!(%error, "failed to accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            let (acceptor, pages, shutdown) = (self.acceptor.clone(), self.pages.clone(), shutdown.clone());
+        let acceptor = Acceptor { purpose: SocketPurpose::Support, keepalive: KeepAlive::KUBERNETES };
+        let handshakes = Handshakes::new(HandshakeLimits::KUBERNETES);
+        while let Some(Ok(place)) = shutdown.run_until_cancelled(places.clone().acquire_owned()).await
+            && let Some((stream, peer)) = shutdown.run_until_cancelled(acceptor.accept(&self.listener)).await
+        {
+            let handshake = handshakes.admit(peer.ip(), None).await;
+            let serving = connection(stream, handshake, self.tls.clone(), self.pages.clone());
+            let shutdown = shutdown.clone();
             tasks.spawn_isolated("connection", async move {
-                shutdown.run_until_cancelled(connection(stream, acceptor, pages)).await;
+                shutdown.run_until_cancelled(serving).await;
                 drop(place);
             });
         }
     }
 }
 
-async fn connection(stream: TcpStream, acceptor: TlsAcceptor, pages: Arc<Pages>) {
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return debug!(%error, "TLS handshake failed"),
-        Err(_) => return debug!("TLS handshake timed out"),
+async fn connection(stream: TcpStream, mut handshake: Handshake, tls: Arc<ServerConfig>, pages: Arc<Pages>) {
+    let stream = match handshake.run(stream, tls).await {
+        Ok(stream) => stream,
+        Err(error) => return debug!(%error, "TLS handshake failed"),
     };
     let chain = stream.get_ref().1.peer_certificates();
     let subject = chain.and_then(|chain| access::User::of_certificate(chain.first()?));
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (pages, subject) = (pages.clone(), subject.clone());
-        async move {
+    let handler: Handler = Box::new(move |request| {
+        let (pages, subject, request) = (pages.clone(), subject.clone(), request.map(drop));
+        Box::pin(async move {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, pages.answer(&request, subject)).await;
             let late =
                 || text(StatusCode::GATEWAY_TIMEOUT, "the API server does not say who may read this\n");
-            Ok::<_, Infallible>(answer.unwrap_or_else(|_| late()))
-        }
+            answer.unwrap_or_else(|_| late()).map(box_body)
+        })
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    builder.http2().timer(TokioTimer::new()).keep_alive_interval(HEADER_TIMEOUT);
-    if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {
+    let never = CancellationToken::new();
+    let connection =
+        Connection { limits: Limits::KUBERNETES, handler, drain: never.clone(), end_streams: never };
+    if let Err(error) = connection.serve_tls(stream).await {
         debug!(%error, "connection ended with an error");
     }
+}
+
+fn box_body(body: Full<Bytes>) -> Body {
+    body.map_err(|never| match never {}).boxed_unsync()
 }
 
 type Answer = Response<Full<Bytes>>;
@@ -174,7 +171,7 @@ fn answer(code: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Answe
 }
 
 impl Pages {
-    async fn answer(&self, request: &Request<Incoming>, subject: Option<access::User>) -> Answer {
+    async fn answer(&self, request: &Request<()>, subject: Option<access::User>) -> Answer {
         let path = request.uri().path();
         let verb = if request.method() == Method::HEAD { "head" } else { "get" };
         match self.access.check(request.headers(), subject, verb, path).await {

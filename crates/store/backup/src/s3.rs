@@ -165,7 +165,8 @@ impl Connection {
             return Ok(endpoint.clone());
         }
         let endpoint =
-            Endpoint::new(Options { url: url.clone(), trust: self.0.trust.clone(), ..Options::default() })?;
+            Endpoint::new(Options { url: url.clone(), trust: self.0.trust.clone(), ..Options::default() })?
+                .use_environment_proxy();
         known.insert(url, endpoint.clone());
         Ok(endpoint)
     }

@@ -219,6 +219,7 @@ fn connect(options: &Options, login: &Arc<Login>) -> Result<Client, Failure> {
     let endpoints: Vec<String> = options.endpoints.iter().map(|text| add_missing_host(text)).collect();
     let transport = Transport::connect(&endpoints, options.tls.clone(), options.dial_timeout)
         .map_err(Failure::arguments)?
+        .use_environment_proxy()
         .keep_alive(options.keep_alive.0, options.keep_alive.1);
     let (request_size_bytes, answer_size_bytes) = options.message_size_bytes_max;
     Ok(Client::with_limits(login.clone().wrap(transport), request_size_bytes, answer_size_bytes))

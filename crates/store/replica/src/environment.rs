@@ -8,7 +8,7 @@
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,8 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use listener::{Acceptor, KeepAlive, SocketPurpose};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::task::JoinError;
 use wal::{Disk, DiskFile};
 use wire::SocketFile;
@@ -192,32 +193,14 @@ impl Network for SystemNetwork {
 
 /// Listens on a port. As in Go, `0.0.0.0` and `[::]` both mean all IPv4 and IPv6 addresses of the machine.
 pub fn listen_tcp(address: SocketAddr, shares_ports: bool, backlog: u32) -> io::Result<TcpListener> {
-    let listen = |socket: TcpSocket, address| {
-        // Otherwise a restarted member would have to wait until the system has forgotten its previous connections.
-        socket.set_reuseaddr(true)?;
-        socket.set_reuseport(shares_ports)?;
-        socket.bind(address)?;
-        socket.listen(backlog)
-    };
-    if address.ip().is_unspecified() {
-        let everywhere = TcpSocket::new_v6().and_then(|socket| {
-            socket2::SockRef::from(&socket).set_only_v6(false)?;
-            listen(socket, SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())))
-        });
-        // The machine may have no IPv6, or another process may already listen there.
-        if everywhere.is_ok() || address.is_ipv6() {
-            return everywhere;
-        }
-    }
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    listen(socket?, address)
+    listener::bind(address, shares_ports, backlog)
 }
 
 impl Listener for tokio::net::TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Stream, SocketAddr)>> {
         Box::pin(async move {
-            let (socket, peer) = tokio::net::TcpListener::accept(self).await?;
-            socket.set_nodelay(true)?;
+            let acceptor = Acceptor { purpose: SocketPurpose::Peer, keepalive: KeepAlive::ETCD };
+            let (socket, peer) = acceptor.accept(self).await;
             Ok((Stream::new(socket), peer))
         })
     }

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use listener::{Acceptor, KeepAlive, SocketPurpose};
 use supervise::Tasks;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -30,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most connections at a time. Further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const DELAY_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Why the gateway does not start. Each error is one line.
@@ -233,37 +233,19 @@ async fn accept(proxy: &Arc<Proxy>, listener: TcpListener, stop: &CancellationTo
     let (slots, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("gateway"));
     loop {
         let Ok(slot) = slots.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = stop.cancelled() => return,
-        };
-        match accepted {
-            Ok((client, _)) => {
-                let (proxy, stop) = (proxy.clone(), stop.clone());
-                tasks.spawn_isolated("connection", async move {
-                    let _slot = slot;
-                    tokio::select! {
-                        () = proxy.pass(client) => {}
-                        () = stop.cancelled() => {}
-                    }
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a client connection");
-                time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let acceptor = Acceptor { purpose: SocketPurpose::Client, keepalive: KeepAlive::GO };
+        let Some((client, _)) = stop.run_until_cancelled(acceptor.accept(&listener)).await else { return };
+        let (proxy, stop) = (proxy.clone(), stop.clone());
+        tasks.spawn_isolated("connection", async move {
+            let _slot = slot;
+            stop.run_until_cancelled(proxy.pass(client)).await;
+        });
     }
 }
 
 impl Proxy {
     async fn pass(&self, mut client: TcpStream) {
         let Some(mut member) = self.connect().await else { return };
-        for stream in [&client, &member] {
-            if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%error, "failed to set TCP_NODELAY");
-            }
-        }
         // An error closes both connections, and there is nothing else to do.
         drop(tokio::io::copy_bidirectional(&mut client, &mut member).await);
     }
@@ -291,7 +273,7 @@ impl Proxy {
 }
 
 async fn dial(address: &str) -> std::io::Result<TcpStream> {
-    time::timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await?
+    Ok(time::timeout(CONNECT_TIME_MAX, dialer::dial(address)).await??)
 }
 
 /// Tries skipped members again after each retry delay.

@@ -4,15 +4,12 @@
 //! Invariants: a slow handshake or a broken connection does not delay other connections. At shutdown no new request
 //! starts, and running ones get a bounded time.
 
-mod handshakes;
 pub(crate) mod http2;
 mod inflated;
-mod protocol;
 mod socket;
 mod unfinished;
 
 use std::{
-    convert::Infallible,
     io,
     net::SocketAddr,
     sync::{
@@ -24,16 +21,11 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, Version, header::CONTENT_TYPE};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::process::{Resource, getrlimit};
+use http_body_util::BodyExt as _;
+use listener::{Handler, Handshake, HandshakeLimits, Handshakes, Io, Limits, TlsStream};
 use rustls::ServerConfig;
 use supervise::Tasks;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::{self, Instant},
-};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
@@ -45,9 +37,7 @@ use crate::{
     http::{HttpService, gateway},
     metered::Metered,
     serve::{
-        handshakes::{Handshakes, Slot},
         inflated::Inflated,
-        protocol::{Protocol, Rewind},
         socket::{Security, Stream},
         unfinished::{Held, Unfinished},
     },
@@ -57,20 +47,8 @@ use crate::{
 };
 pub(crate) use socket::Listener;
 
-/// Limits of one connection.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Most handshakes at a time. Each takes some tens of kilobytes.
-const HANDSHAKES_MAX: usize = 1000;
-const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Unsent answers to the unary calls of one connection, beyond which its further calls wait.
 const BACKLOG_SIZE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Open files that clients cannot take from the log, the state file and the peers. Source: etcd server/embed/etcd.go
-/// `reservedInternalFDNum`.
-const RESERVED_FILES: u64 = 150;
-/// Least time between two log lines about refused connections.
-const REFUSAL_LOG_PAUSE: Duration = Duration::from_secs(10);
-/// Pause after a failed accept, for example without free file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The two methods whose requests are streams.
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -109,11 +87,9 @@ struct Server {
     services: Services,
     http: HttpService,
     tls: Option<Arc<Reloading<ServerConfig>>>,
-    handshakes: Arc<Handshakes>,
+    handshakes: Handshakes,
     /// Number of connections so far.
     connections: AtomicU64,
-    /// Each open connection of a client holds a clone, so the reference count is their number plus one.
-    places: Arc<()>,
     /// Of the unfinished requests of all connections.
     unfinished_bytes: Arc<AtomicUsize>,
     /// Whether the common name of a client's certificate is its user name.
@@ -148,9 +124,8 @@ pub(crate) fn serve(
         context: internals.context,
         services,
         tls,
-        handshakes: Handshakes::new(HANDSHAKES_MAX),
+        handshakes: Handshakes::new(HandshakeLimits::ETCD),
         connections: AtomicU64::new(0),
-        places: Arc::default(),
         unfinished_bytes: Arc::default(),
         stop,
     });
@@ -159,89 +134,45 @@ pub(crate) fn serve(
     }
 }
 
-/// The limit of open files, less a reserve.
-fn connections_max() -> usize {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files - RESERVED_FILES.min(files / 2)).unwrap_or(usize::MAX)
-}
-
 async fn accept(server: Arc<Server>, listener: Listener) {
-    let mut logged_at: Option<Instant> = None;
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = server.stop.cancelled() => return,
+        let (stream, peer) = listener.accept().await;
+        let handshake = match listener.security {
+            Security::Plain => None,
+            Security::Tls | Security::Both => {
+                let [client, own] = stream.addresses();
+                Some(server.handshakes.admit(client, Some(own)).await)
+            }
         };
-        match accepted {
-            Ok((stream, peer)) => {
-                let (security, scope) = (listener.security, listener.scope);
-                // As in etcd, metrics and health stay reachable on their own port.
-                let place = (scope == Scope::Everything).then(|| server.places.clone());
-                let limit = connections_max();
-                if place.as_ref().is_some_and(|place| Arc::strong_count(place) - 1 > limit) {
-                    if logged_at.is_none_or(|at| at.elapsed() > REFUSAL_LOG_PAUSE) {
-                        logged_at = Some(Instant::now());
-                        tracing::warn!(%peer, limit, "too many client connections; raise the limit of open files");
-                    }
-                    continue;
-                }
-                let slot = match security {
-                    Security::Plain => None,
-                    Security::Tls | Security::Both => tokio::select! {
-                        slot = server.handshakes.begin() => slot,
-                        () = server.stop.cancelled() => return,
-                    },
-                };
-                server.tasks.spawn_isolated(
-                    "connection",
-                    connection(server.clone(), (stream, peer), place, slot, security, scope),
-                );
-            }
-            Err(error) => {
-                tracing::warn!(%error, url = %listener.urls[0], "failed to accept a client connection");
-                time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let serving =
+            connection(server.clone(), (stream, peer), handshake, listener.security, listener.scope);
+        server.tasks.spawn_isolated("connection", serving);
     }
 }
 
 async fn connection(
     server: Arc<Server>,
     (stream, peer): (Stream, String),
-    place: Option<Arc<()>>,
-    slot: Option<Slot>,
+    mut handshake: Option<Handshake>,
     security: Security,
     scope: Scope,
 ) {
-    if let Err(error) = stream.prepare() {
-        tracing::debug!(%error, %peer, "failed to set socket options");
-    }
-    let evicted = async {
-        match &slot {
-            Some(slot) => slot.evicted().await,
-            None => std::future::pending().await,
-        }
-    };
-    let accepted = tokio::select! {
-        accepted = time::timeout(HANDSHAKE_TIME_MAX, handshake(&server, stream, security)) => {
-            accepted.unwrap_or(Err(HandshakeError::TimedOut))
-        }
-        () = evicted => Err(HandshakeError::Evicted),
-    };
-    drop(slot);
-    let served = match accepted {
+    let served = match secure(&server, stream, handshake.as_mut(), security).await {
         Ok(Accepted::Plain(stream)) => {
-            exchange(server.client(Encryption::Plaintext, scope), server, stream, place).await
+            drop(handshake);
+            exchange(server.client(Encryption::Plaintext, scope), server, stream, Limits::ETCD.header_timeout)
+                .await
         }
         Ok(Accepted::Tls(stream)) => {
             let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let user = certificate.filter(|_| server.certificate_users).and_then(tls::common_name);
             let user = user.map(|name| CertificateUser(name.into()));
-            exchange(server.client(Encryption::Tls(user), scope), server, stream, place).await
+            let prefix_timeout = Limits::ETCD.choose_prefix_timeout(&stream);
+            exchange(server.client(Encryption::Tls(user), scope), server, stream, prefix_timeout).await
         }
-        Ok(Accepted::Closed) => return,
         Err(error) => {
-            return tracing::warn!(error = error.to_string(), %peer, "rejected connection on client endpoint");
+            let error = wire::tls_failure(&error);
+            return tracing::warn!(error, %peer, "rejected connection on client endpoint");
         }
     };
     if let Err(error) = served {
@@ -253,68 +184,55 @@ async fn connection(
 enum Accepted {
     Plain(Metered<Stream>),
     Tls(Box<TlsStream<Metered<Stream>>>),
-    /// The client disconnected without sending anything.
-    Closed,
 }
 
-#[derive(Debug, thiserror::Error)]
-enum HandshakeError {
-    #[error("{}", wire::tls_failure(.0))]
-    Tls(io::Error),
-    #[error("TLS handshake took too long")]
-    TimedOut,
-    #[error("too many TLS handshakes at once")]
-    Evicted,
-}
-
-async fn handshake(server: &Server, stream: Stream, security: Security) -> Result<Accepted, HandshakeError> {
-    let is_tls = match security {
-        Security::Plain => false,
-        Security::Tls => true,
-        Security::Both => match stream.begins_with_tls().await {
-            Ok(is_tls) => is_tls,
-            Err(_) => return Ok(Accepted::Closed),
-        },
+/// Runs the TLS handshake if the client uses TLS.
+async fn secure(
+    server: &Server,
+    stream: Stream,
+    handshake: Option<&mut Handshake>,
+    security: Security,
+) -> io::Result<Accepted> {
+    let is_tls = match &handshake {
+        Some(handshake) if security == Security::Both => {
+            // A check of the port may reset the connection, which deserves no warning.
+            handshake.prepare(async { Ok(stream.begins_with_tls().await.unwrap_or(false)) }).await?
+        }
+        _ => security == Security::Tls,
     };
     let metrics = &server.context.metrics;
     let stream = Metered::new(stream, metrics.received_bytes.clone(), metrics.sent_bytes.clone());
-    let Some(tls) = server.tls.as_ref().filter(|_| is_tls) else { return Ok(Accepted::Plain(stream)) };
-    let accepted = TlsAcceptor::from(tls.current()).accept(stream).await;
-    Ok(Accepted::Tls(Box::new(accepted.map_err(HandshakeError::Tls)?)))
+    match handshake.zip(server.tls.as_ref()).filter(|_| is_tls) {
+        Some((handshake, tls)) => Ok(Accepted::Tls(Box::new(handshake.run(stream, tls.current()).await?))),
+        None => Ok(Accepted::Plain(stream)),
+    }
 }
 
 /// Serves a client until it disconnects, or gracefully ends the connection at shutdown.
-async fn exchange<S>(
+async fn exchange(
     client: Client,
     server: Arc<Server>,
-    mut stream: S,
-    place: Option<Arc<()>>,
-) -> Result<(), Failure>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let protocol = tokio::select! {
-        protocol = protocol::detect(&mut stream) => protocol?,
-        () = server.stop.cancelled() => return Ok(()),
-    };
-    let Protocol::Other(prefix) = protocol else { return http2::serve(server, client, stream).await };
-    let (server, client) = (&server, &client);
-    let service = service_fn(move |request: Request<Incoming>| async move {
-        Ok::<_, Infallible>(server.answer(request, client).await)
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIME_MAX)
-        .serve_connection(TokioIo::new(Rewind { prefix, stream, _place: place }), service)
-        .with_upgrades();
-    tokio::pin!(connection);
-    tokio::select! {
-        ended = &mut connection => Ok(ended?),
-        () = server.stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            Ok(connection.await?)
-        }
+    mut stream: impl Io,
+    prefix_timeout: Duration,
+) -> Result<(), Failure> {
+    let (limits, drain, opened_at) = (Limits::ETCD, server.stop.clone(), Instant::now());
+    let prefix = listener::read_prefix(&mut stream, prefix_timeout, &drain).await?;
+    if prefix == listener::PREFACE {
+        return http2::serve(server, client, stream).await;
     }
+
+    let client = Arc::new(client);
+    let handler: Handler = Box::new(move |request| {
+        let (server, client) = (server.clone(), client.clone());
+        let request = request.map(Body::new);
+        Box::pin(async move { server.answer(request, &client).await.map(box_body) })
+    });
+    let connection = listener::Connection { limits, handler, drain, end_streams: CancellationToken::new() };
+    connection.serve(Box::new(stream), prefix, opened_at).await
+}
+
+fn box_body(body: Body) -> listener::Body {
+    body.map_err(Failure::from).boxed_unsync()
 }
 
 impl Server {

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use supervise::Task;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::UnixStream,
 };
 
 use crate::{ClientTls, Endpoint, EndpointError, TlsError};
@@ -67,7 +67,10 @@ async fn get(endpoint: &Endpoint, tls: Option<&ClientTls>, path: &str) -> Result
             secure(stream, endpoint, tls, path).await
         }
         None => {
-            let stream = TcpStream::connect((endpoint.host(), endpoint.port())).await.map_err(connect)?;
+            let stream = dialer::Route::Environment
+                .connect_grpc(endpoint.host(), endpoint.port())
+                .await
+                .map_err(connect)?;
             secure(stream, endpoint, tls, path).await
         }
     }

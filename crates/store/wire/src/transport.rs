@@ -17,13 +17,14 @@ use std::{
     time::Duration,
 };
 
+use dialer::Route;
 use http::uri::{PathAndQuery, Uri};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use supervise::Tasks;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, UnixStream},
+    net::UnixStream,
     sync::{Mutex, watch},
     time,
 };
@@ -79,6 +80,7 @@ enum Inner {
 struct Remote {
     endpoints: Vec<Target>,
     connect_timeout: Duration,
+    route: Route,
     keep_alive: KeepAlive,
     /// Locked while connecting, so that concurrent requests open only one connection.
     current: Mutex<Current>,
@@ -134,8 +136,13 @@ impl Transport {
             return Err(ConnectError::NoEndpoint);
         }
         let keep_alive = KeepAlive { interval: PING_INTERVAL, time_max: PING_TIME_MAX };
-        let remote =
-            Remote { endpoints: targets, connect_timeout: timeout, keep_alive, current: Mutex::default() };
+        let remote = Remote {
+            endpoints: targets,
+            connect_timeout: timeout,
+            route: Route::Direct,
+            keep_alive,
+            current: Mutex::default(),
+        };
         Ok(Transport { inner: Inner::Remote(Arc::new(remote)) })
     }
 
@@ -147,6 +154,18 @@ impl Transport {
             && let Some(remote) = Arc::get_mut(remote)
         {
             remote.keep_alive = KeepAlive { interval: interval.max(PING_INTERVAL), time_max };
+        }
+        self
+    }
+
+    /// Follows `HTTPS_PROXY` and `NO_PROXY`, as etcdctl does. Has no effect once the transport was cloned.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn use_environment_proxy(mut self) -> Transport {
+        if let Inner::Remote(remote) = &mut self.inner
+            && let Some(remote) = Arc::get_mut(remote)
+        {
+            remote.route = Route::Environment;
         }
         self
     }
@@ -238,7 +257,7 @@ impl Remote {
         for step in 0..self.endpoints.len() {
             let position = (current.position + step) % self.endpoints.len();
             let target = &self.endpoints[position];
-            match time::timeout(self.connect_timeout, target.dial(self.keep_alive)).await {
+            match time::timeout(self.connect_timeout, target.dial(&self.route, self.keep_alive)).await {
                 Ok(Ok(link)) => {
                     current.position = position;
                     current.generation += 1;
@@ -282,13 +301,12 @@ impl Target {
         }
     }
 
-    async fn dial(&self, keep_alive: KeepAlive) -> Result<Link, DialError> {
+    async fn dial(&self, route: &Route, keep_alive: KeepAlive) -> Result<Link, DialError> {
         if let Some(path) = &self.endpoint.socket {
             let stream = UnixStream::connect(path).await?;
             return self.secure(stream, keep_alive).await;
         }
-        let stream = TcpStream::connect((self.endpoint.host(), self.endpoint.port())).await?;
-        stream.set_nodelay(true)?;
+        let stream = route.connect_grpc(self.endpoint.host(), self.endpoint.port()).await?;
         self.secure(stream, keep_alive).await
     }
 

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dialer::Route;
 use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{Request, Response, StatusCode, Uri};
@@ -115,12 +116,14 @@ impl Remote {
         Remote { connections, identity: Identity::Fixed(Arc::default()), ..self.clone() }
     }
 
-    pub(super) fn new(endpoint: Endpoint) -> Result<Remote, EndpointError> {
+    pub(super) fn new(endpoint: Endpoint, route: Route) -> Result<Remote, EndpointError> {
         let servers = tls::parse_servers(&endpoint)?;
         let connector = Connector {
             tls: tls::client_config(&endpoint, &servers)?,
             server_name: tls::server_name(&endpoint)?,
-            proxy: tls::proxy(&endpoint)?,
+            route: route
+                .override_with(endpoint.proxy_url.as_deref())
+                .map_err(|error| EndpointError::Proxy { url: error.url })?,
         };
         Ok(Remote {
             connections: Arc::new(Connections::new(connector)),
@@ -164,7 +167,8 @@ impl Remote {
             let index = (first + attempt) % self.servers.len();
             let Some(server) = self.servers.get(index) else { break };
             parts.uri = absolute(server, &parts.uri).map_err(|error| TransportError::Broken(error.into()))?;
-            let request = Request::from_parts(parts.clone(), Full::new(body.clone()));
+            let mut request = Request::from_parts(parts.clone(), Full::new(body.clone()));
+            self.connections.connector.route.authorize(server, request.headers_mut());
             match client.request(request).await {
                 Ok(response) => {
                     if attempt > 0 {

@@ -32,7 +32,7 @@ pub enum EndpointError {
     Header { what: &'static str, source: InvalidHeaderValue },
     #[error("TLS server name {name:?} is not a DNS name or an address")]
     ServerName { name: String },
-    #[error("proxy {url:?} is not an http:// or socks5:// URL")]
+    #[error("proxy {url:?} is not an http://, https:// or socks5:// URL")]
     Proxy { url: String },
     #[error(transparent)]
     Exec(#[from] ExecError),
@@ -66,13 +66,6 @@ pub(super) fn identity(endpoint: &Endpoint) -> Result<Identity, EndpointError> {
         }
         _ => Ok(Identity::Fixed(Arc::new(RequestAuth { authorization, ..RequestAuth::default() }))),
     }
-}
-
-pub(super) fn proxy(endpoint: &Endpoint) -> Result<Option<Uri>, EndpointError> {
-    let Some(url) = &endpoint.proxy_url else { return Ok(None) };
-    let uri: Option<Uri> = url.parse().ok();
-    let known = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "socks5")) && uri.host().is_some());
-    known.map(Some).ok_or_else(|| EndpointError::Proxy { url: url.clone() })
 }
 
 pub(super) fn server_name(endpoint: &Endpoint) -> Result<Option<ServerName<'static>>, EndpointError> {

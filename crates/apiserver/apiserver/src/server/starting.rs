@@ -16,26 +16,22 @@ use apimachinery::status::Status;
 use apirequest::{Body, response};
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, HeaderValue, RETRY_AFTER};
-use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use http::{Response, StatusCode};
+use listener::{Connection, Handler, HandshakeLimits, Handshakes, Limits};
 use rustls::ServerConfig;
 use supervise::Tasks;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio_rustls::server::TlsStream;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::accept;
-use super::handshakes::{HANDSHAKE_TIMEOUT, Handshakes};
+use super::{Accepted, accept};
 use crate::endpoints::health;
 
 const CONNECTIONS_MAX: usize = 1_000;
-/// After this time a client must reconnect.
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
+/// For this time, connections wait in the kernel's backlog, as with kube-apiserver. So clients of a load balancer
+/// without health checks get no 503 from an ordinary restart.
+const BACKLOG_TIME: Duration = Duration::from_secs(3);
 
 /// Runs `starting`, and refuses requests on `listener` meanwhile.
 pub async fn while_starting<T>(
@@ -43,7 +39,11 @@ pub async fn while_starting<T>(
     tls: &Arc<ServerConfig>,
     starting: impl Future<Output = T>,
 ) -> T {
-    refuse_during(listener, tls, starting_response, starting).await
+    let mut starting = pin!(starting);
+    match timeout(BACKLOG_TIME, &mut starting).await {
+        Ok(started) => started,
+        Err(_) => refuse_during(listener, tls, starting_response, starting).await,
+    }
 }
 
 /// Runs `stopping`, and tells clients on `listener` meanwhile to try again.
@@ -81,37 +81,28 @@ fn refuse_all<'a>(
     done: &'a CancellationToken,
 ) -> BoxFuture<'a, Infallible> {
     Box::pin(async move {
-        let handshakes = Handshakes::default();
+        let handshakes = Handshakes::new(HandshakeLimits::KUBERNETES);
         let (slots, tasks) = (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Tasks::new("API server"));
         loop {
-            let Some((stream, peer, slot)) = accept(listener, &slots).await else { continue };
-            let ticket = handshakes.ticket(peer.ip(), stream.local_addr().ok().map(|local| local.ip()));
-            let (tls, done) = (tls.clone(), done.clone());
+            let accepted = accept(listener, &slots, &handshakes).await;
+            let Some(Accepted { stream, mut handshake, slot, .. }) = accepted else { continue };
+            let handler: Handler = Box::new(move |request| Box::pin(ready(respond(request.uri().path()))));
+            let connection = Connection {
+                limits: Limits::KUBERNETES,
+                handler,
+                drain: done.clone(),
+                end_streams: done.clone(),
+            };
+            let tls = tls.clone();
             tasks.spawn_isolated("connection before the start", async move {
-                if let Ok(stream) = ticket.accept(stream, tls).await {
-                    connection(stream, respond, done).await;
+                if let Ok(stream) = handshake.run(stream, tls).await {
+                    // The client only misses a rejection if this fails.
+                    _ = connection.serve_tls(stream).await;
                 }
                 drop(slot);
             });
         }
     })
-}
-
-async fn connection(stream: TlsStream<TcpStream>, respond: Responder, done: CancellationToken) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        ready(Ok::<_, Infallible>(respond(request.uri().path())))
-    });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = done.cancelled() => {}
-        () = tokio::time::sleep(CONNECTION_TIME_MAX) => {}
-    }
-    connection.as_mut().graceful_shutdown();
-    // The result does not matter.
-    let _ = tokio::time::timeout(DRAIN_TIME_MAX, connection).await;
 }
 
 /// Source: apiserver server/filters/with_retry_after.go

@@ -228,7 +228,8 @@ impl IssuerFields {
             "" => Trust::System,
             pem => Trust::Authorities(pem.as_bytes().to_vec()),
         };
-        Endpoint::new(Options { url: self.url.clone(), trust, ..Options::default() }).map_err(|error| {
+        let endpoint = Endpoint::new(Options { url: self.url.clone(), trust, ..Options::default() });
+        endpoint.map(Endpoint::use_environment_proxy).map_err(|error| {
             vec![FieldError::invalid(&field.child("certificateAuthority"), "<omitted>", error.to_string())]
         })
     }

@@ -32,10 +32,12 @@ struct Inner<S> {
     /// How much of `waiting` was sent.
     sent: usize,
     is_buffering: bool,
+    /// Whether the client has not taken all output.
+    is_blocked: bool,
 }
 
 pub(super) fn buffered<S>(stream: S) -> (Buffered<S>, Sender<S>) {
-    let inner = Inner { stream, waiting: Vec::new(), sent: 0, is_buffering: true };
+    let inner = Inner { stream, waiting: Vec::new(), sent: 0, is_buffering: true, is_blocked: false };
     let inner = Arc::new(Mutex::new(inner));
     (Buffered(inner.clone()), Sender(inner))
 }
@@ -43,12 +45,24 @@ pub(super) fn buffered<S>(stream: S) -> (Buffered<S>, Sender<S>) {
 impl<S: AsyncWrite + Unpin> Sender<S> {
     /// Call it after each poll of hyper's connection. Pending: the task is woken when the client takes more.
     pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.lock().poll_flush(context)
+        let mut inner = self.0.lock();
+        let sent = inner.poll_flush(context);
+        inner.is_blocked = sent.is_pending();
+        sent
     }
 
     /// Call it after hyper has returned. From then on only the users of an upgraded protocol write to the stream.
     pub(super) fn release(&self) {
         self.0.lock().is_buffering = false;
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.0.lock().is_blocked
+    }
+
+    /// Returns the stream, unless hyper has passed it on.
+    pub(super) fn into_stream(self) -> Option<Buffered<S>> {
+        (Arc::strong_count(&self.0) == 1).then_some(Buffered(self.0))
     }
 }
 

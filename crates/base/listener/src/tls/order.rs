@@ -7,26 +7,17 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::ServerConfig;
-use rustls::server::Acceptor;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
-use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::server::TlsStream;
 
-/// Includes the wait for a turn. client-go gives up after the same time.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// So many handshakes take part in a round of the runtime's tasks. The other tasks serve clients that are connected.
 const TURNS: usize = 16;
 
 #[derive(Clone, Default)]
-pub(super) struct Handshakes(Arc<Mutex<State>>);
+pub(super) struct Order(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -47,15 +38,15 @@ struct Place {
 
 /// Counts as a connection of its address until it is dropped.
 pub(super) struct Ticket {
-    handshakes: Handshakes,
+    handshakes: Order,
     address: IpAddr,
     place: Place,
 }
 
 /// Waits for a turn, or has it.
-struct Turn<'a>(&'a Ticket);
+pub(super) struct Turn<'a>(&'a Ticket);
 
-impl Handshakes {
+impl Order {
     pub(super) fn ticket(&self, address: IpAddr, own_address: Option<IpAddr>) -> Ticket {
         let mut state = self.0.lock();
         let connections = state.connections.entry(address).or_default();
@@ -68,25 +59,7 @@ impl Handshakes {
 }
 
 impl Ticket {
-    pub(super) async fn accept(
-        &self,
-        stream: TcpStream,
-        tls: Arc<ServerConfig>,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let handshake = async {
-            let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-
-            let turn = self.turn().await;
-            // Exchanges the keys and signs.
-            let rest = hello.into_stream(tls);
-            drop(turn);
-
-            rest.await
-        };
-        tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await?
-    }
-
-    async fn turn(&self) -> Turn<'_> {
+    pub(super) async fn turn(&self) -> Turn<'_> {
         let (sender, granted) = oneshot::channel();
         {
             let mut state = self.handshakes.0.lock();
@@ -143,13 +116,13 @@ mod tests {
 
     use super::*;
 
-    fn ticket(handshakes: &Handshakes, machine: u8) -> Ticket {
+    fn ticket(handshakes: &Order, machine: u8) -> Ticket {
         handshakes.ticket([10, 0, 0, machine].into(), Some([10, 0, 0, 0].into()))
     }
 
     #[tokio::test]
     async fn the_own_machine_goes_first_and_then_each_address_in_turn() {
-        let handshakes = Handshakes::default();
+        let handshakes = Order::default();
         let busy: Vec<Ticket> = (0..TURNS).map(|_| ticket(&handshakes, 9)).collect();
         let mut turns = join_all(busy.iter().map(Ticket::turn)).await;
 
@@ -168,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn clients_that_give_up_leave_nothing_behind() {
-        let handshakes = Handshakes::default();
+        let handshakes = Order::default();
         let tickets: Vec<Ticket> = (0..100).map(|number| ticket(&handshakes, number % 7)).collect();
         let mut turns: Vec<_> = tickets.iter().map(|ticket| Box::pin(ticket.turn())).collect();
         assert!(turns.iter_mut().all(|turn| turn.now_or_never().is_none()));

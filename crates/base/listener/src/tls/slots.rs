@@ -2,7 +2,7 @@
 //!
 //! Invariants: at the limit, no further connection is accepted until a handshake ends. If the oldest handshake has had
 //! `TIME_MIN`, it is evicted, so silent clients cannot lock out others for long. Not here: the time limit of a single
-//! handshake (serve.rs).
+//! handshake (tls.rs).
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// Least time for each handshake. On a healthy network a handshake takes milliseconds.
 const TIME_MIN: Duration = Duration::from_secs(1);
 
-pub(super) struct Handshakes {
+pub(super) struct Slots {
     slots: Arc<Semaphore>,
     unfinished: Mutex<Unfinished>,
 }
@@ -30,15 +30,15 @@ struct Unfinished {
 
 /// Permission for one handshake, until it is dropped.
 pub(super) struct Slot {
-    handshakes: Arc<Handshakes>,
+    handshakes: Arc<Slots>,
     number: u64,
     evicted: CancellationToken,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Handshakes {
-    pub(super) fn new(unfinished_max: usize) -> Arc<Handshakes> {
-        Arc::new(Handshakes { slots: Arc::new(Semaphore::new(unfinished_max)), unfinished: Mutex::default() })
+impl Slots {
+    pub(super) fn new(unfinished_max: usize) -> Arc<Slots> {
+        Arc::new(Slots { slots: Arc::new(Semaphore::new(unfinished_max)), unfinished: Mutex::default() })
     }
 
     /// Waits for a free slot. `None` at shutdown.
@@ -98,7 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn at_the_limit_the_oldest_handshake_is_evicted_after_its_least_time() {
-        let handshakes = Handshakes::new(2);
+        let handshakes = Slots::new(2);
         let begin = Instant::now();
         let (first, second) = (handshakes.begin().await.unwrap(), handshakes.begin().await.unwrap());
         let giving_up = tokio::spawn(async move {
@@ -115,7 +115,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_handshake_is_evicted_below_the_limit() {
-        let handshakes = Handshakes::new(2);
+        let handshakes = Slots::new(2);
         let slow = handshakes.begin().await.unwrap();
         for _ in 0..100 {
             time::sleep(TIME_MIN).await;

@@ -31,8 +31,8 @@ pub(super) async fn read(
     context: Option<&str>,
     keeps_secrets: bool,
 ) -> Result<(Vec<Object>, Vec<String>)> {
-    let client =
-        Client::new(Transport::connect(config.endpoint(context)?)?, "binnacle-copy").without_warnings();
+    let client = Client::new(Transport::connect_like_kubectl(config.endpoint(context)?)?, "binnacle-copy")
+        .without_warnings();
     let served = client.served().await?;
     let listed = served.resources.iter().filter(|resource| resource.preferred && resource.has("list"));
     let is_built_in = |resource: &&ApiResource| Catalog::newest().group(&resource.group).is_some();

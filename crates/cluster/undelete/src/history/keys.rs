@@ -144,7 +144,7 @@ impl Store {
             key_pem,
             ..ClientTls::default()
         });
-        let transport = Transport::connect(&access.endpoints, tls, CONNECT_TIMEOUT)?;
+        let transport = Transport::connect(&access.endpoints, tls, CONNECT_TIMEOUT)?.use_environment_proxy();
         let mut store = Store { client: Client::new(transport.clone()), transport, token: None };
         if let Some(user) = &access.user {
             let login =

@@ -32,7 +32,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 pub(super) fn tls(options: &Options) -> Result<Arc<ServerConfig>, TlsError> {
-    let provider = Arc::new(certificates::provider());
+    let provider = Arc::new(certificates::provider_with_suites(&[]));
     let (chain, key, origin) = match &options.key_pair {
         Some((certificate, key)) => (read(certificate)?, read(key)?, certificate.display().to_string()),
         None => {

@@ -2,7 +2,7 @@
 //! An account stops listing a token that has been deleted. A Secret with a token keeps the current CA certificate.
 //!
 //! Invariants: an account counts as deleted only after the API server has confirmed it, because the caches of Secrets
-//! and accounts are updated independently. Old tokens are deleted only if a kube-apiserver records the use of each.
+//! and accounts are updated independently. Old tokens are deleted only if the API server records the use of each.
 //! Source of rules and names: upstream's `pkg/controller/serviceaccount`.
 //! Not here: creating the tokens (the API server).
 

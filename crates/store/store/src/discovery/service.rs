@@ -28,7 +28,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Registers this member and returns the whole cluster.
 pub(super) async fn join(config: &Config, settings: &DiscoveryService) -> Result<Cluster, DiscoveryError> {
-    let transport = Transport::connect(&settings.endpoints, tls(settings)?, settings.dial_timeout)?;
+    let transport = Transport::connect(&settings.endpoints, tls(settings)?, settings.dial_timeout)?
+        .use_environment_proxy();
     let client = Client::new(transport.keep_alive(settings.keepalive_time, settings.keepalive_timeout));
     let mut urls: Vec<String> = config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
     urls.sort();

@@ -42,12 +42,8 @@ use pings::Pings;
 use received::{Collector, Received};
 use stream::{Chunk, Streams};
 
-/// The first bytes of a client. Source: RFC 9113, section 3.4.
-pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-const HEADERS_SIZE_BYTES_MAX: u32 = 16 * 1024;
 /// Requests that a client may reset before they are accepted. One read holds fewer, so a client whose calls have all
 /// timed out keeps its connection.
 const RESET_STREAMS_MAX: usize = 4096;
@@ -66,7 +62,7 @@ where
     let mut h2 = h2::server::Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_header_list_size(HEADERS_SIZE_BYTES_MAX)
+        .max_header_list_size(listener::HEADER_BYTES_MAX)
         .max_concurrent_streams(config.concurrent_streams_max)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
         .handshake(socket.clone())

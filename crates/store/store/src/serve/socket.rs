@@ -1,20 +1,18 @@
 //! Listening sockets (TCP ports and socket files) and their connections.
 //!
-//! Invariants: each address is bound once. TCP keepalive detects clients whose machine or network has failed. If URLs
-//! with and without TLS name the same port, the port serves both: the first byte of a connection shows whether it uses
-//! TLS.
+//! Invariants: each address is bound once. If URLs with and without TLS name the same port, the port serves both: the
+//! first byte of a connection shows whether it uses TLS.
 //! Not here: the protocols on the connection (serve.rs).
 
 use std::{
     io,
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr},
     path::Path,
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
 };
 
-use socket2::{SockRef, TcpKeepalive};
+use listener::{Acceptor, BACKLOG, KeepAlive, SocketPurpose};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream, UnixStream},
@@ -28,12 +26,6 @@ use crate::{
     url::{Place, Url},
 };
 
-/// Connections that wait to be accepted. Source: Go uses the system's limit, which is 4096 on Linux.
-const BACKLOG: u32 = 4096;
-/// Idle time before the first TCP keepalive probe, and time between probes. Source: Go's net package, which etcd uses.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// Unanswered probes until the connection is closed.
-const KEEPALIVE_PROBES: u32 = 9;
 /// The first byte of a TLS connection: the record type of a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -92,7 +84,7 @@ impl Listener {
         let socket = match &url.place {
             Place::Tcp { .. } => {
                 let address = super::resolve(&url).await?;
-                Socket::Tcp(replica::listen_tcp(address, options.reuse_port, BACKLOG).map_err(failed)?)
+                Socket::Tcp(listener::bind(address, options.reuse_port, BACKLOG).map_err(failed)?)
             }
             Place::Socket(path) => Socket::File(SocketFile::bind(Path::new(path)).await.map_err(failed)?),
         };
@@ -113,15 +105,20 @@ impl Listener {
     }
 
     /// The next connection and the client's address.
-    pub(super) async fn accept(&self) -> io::Result<(Stream, String)> {
+    pub(super) async fn accept(&self) -> (Stream, String) {
+        // As in etcd, metrics and health stay reachable on their own port when clients have taken their files.
+        let purpose =
+            if self.scope == Scope::Everything { SocketPurpose::Client } else { SocketPurpose::Support };
+        let acceptor = Acceptor { purpose, keepalive: KeepAlive::ETCD };
         match &self.socket {
             Socket::Tcp(listener) => {
-                let (stream, peer) = listener.accept().await?;
-                // A dual-stack socket reports IPv4 clients with IPv6 addresses.
-                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                Ok((Stream::Tcp(stream), peer.to_string()))
+                let (stream, peer) = acceptor.accept(listener).await;
+                (Stream::Tcp(stream), peer.to_string())
             }
-            Socket::File(file) => Ok((Stream::File(file.accept().await?), "unix".to_owned())),
+            Socket::File(file) => {
+                let (stream, ()) = acceptor.accept_from(|| async { Ok((file.accept().await?, ())) }).await;
+                (Stream::File(stream), "unix".to_owned())
+            }
         }
     }
 }
@@ -133,16 +130,11 @@ pub(super) enum Stream {
 }
 
 impl Stream {
-    /// Turns on TCP_NODELAY and TCP keepalive. Without keepalive, an idle stream over HTTP/1.1 would never notice that
-    /// its client is gone.
-    pub(super) fn prepare(&self) -> io::Result<()> {
-        let Stream::Tcp(stream) = self else { return Ok(()) };
-        let keepalive = TcpKeepalive::new()
-            .with_time(KEEPALIVE_INTERVAL)
-            .with_interval(KEEPALIVE_INTERVAL)
-            .with_retries(KEEPALIVE_PROBES);
-        let keepalive_set = SockRef::from(stream).set_tcp_keepalive(&keepalive);
-        stream.set_nodelay(true).and(keepalive_set)
+    /// Returns the addresses of the client and of this member. A socket file counts as the loopback address.
+    pub(super) fn addresses(&self) -> [IpAddr; 2] {
+        let loopback = Ipv4Addr::LOCALHOST.into();
+        let Stream::Tcp(stream) = self else { return [loopback; 2] };
+        [stream.peer_addr(), stream.local_addr()].map(|address| address.map_or(loopback, |found| found.ip()))
     }
 
     /// Waits for the first byte and returns whether the client uses TLS. Socket files serve one kind only, see
@@ -216,25 +208,8 @@ mod tests {
                 continue; // a machine without IPv6
             }
             let _client = TcpStream::connect((host, port)).await.unwrap();
-            let (_, peer) = listener.accept().await.unwrap();
+            let (_, peer) = listener.accept().await;
             assert!(peer.starts_with(from), "{peer}");
         }
-    }
-
-    #[tokio::test]
-    async fn connections_have_tcp_keepalive() {
-        let urls: [Url; 1] = ["http://127.0.0.1:0".parse().unwrap()];
-        let options = SocketOptions::default();
-        let listener = Listener::bind_all(&urls, Scope::Everything, options).await.unwrap().pop().unwrap();
-        let client = TcpStream::connect(("127.0.0.1", listener.urls[0].port().unwrap())).await.unwrap();
-        let (stream, peer) = listener.accept().await.unwrap();
-        assert_eq!(peer, client.local_addr().unwrap().to_string());
-        stream.prepare().unwrap();
-        let Stream::Tcp(stream) = &stream else { panic!("a TCP port gives TCP connections") };
-        let socket = SockRef::from(stream);
-        assert!(socket.keepalive().unwrap() && stream.nodelay().unwrap());
-        assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_INTERVAL);
-        assert_eq!(socket.tcp_keepalive_interval().unwrap(), KEEPALIVE_INTERVAL);
-        assert_eq!(socket.tcp_keepalive_retries().unwrap(), KEEPALIVE_PROBES);
     }
 }

@@ -1,6 +1,6 @@
 //! The objects that have changed since a moment, each with what it was then, in one search of the past.
 //!
-//! Parameters: docs/guides/undelete.md, "The API". Invariant: an object is returned only if the caller may get its
+//! Parameters: docs/reference/history.md, "The API". Invariant: an object is returned only if the caller may get its
 //! history, and list its kind or get the named one. Rights in one namespace reach back only to its creation.
 
 use std::collections::{BTreeMap, HashMap};

@@ -4,7 +4,9 @@
 //! Invariants: this file only finds the borders of frames; `h2` judges them. No byte is added or removed, and at most
 //! one frame of the default size is held back.
 
-use super::{PREFACE, authority};
+use listener::PREFACE;
+
+use super::authority;
 
 /// Source of these numbers: RFC 9113, sections 4.1, 4.2, 6.2 and 6.7.
 const HEADER_SIZE_BYTES: usize = 9;
