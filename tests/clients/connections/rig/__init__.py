@@ -1,0 +1,1 @@
+"""Servers, clients and scenarios for the tests of connections."""
