@@ -12,6 +12,8 @@ changes how it runs:
     <!-- not run: REASON -->
     <!-- until: TEXT -->       in another terminal; the page goes on when TEXT was printed
     <!-- eventually -->        again and again, until it succeeds and prints its `text` block
+
+Blocks and their comments may be indented, as in a numbered list. The commands run without the indentation of the fence.
 """
 
 import dataclasses
@@ -28,7 +30,8 @@ from collections.abc import Callable
 WAIT_S = 180
 CHECKOUT = pathlib.Path(__file__).resolve().parents[2]
 BLOCK = re.compile(
-    r"^(?:<!-- (?P<how>[^\n]*) -->\n)?```sh\n(?P<commands>.*?)^```\n(?:\n*```text\n(?P<prints>.*?)^```$)?",
+    r"^(?: *<!-- (?P<how>[^\n]*) -->\n)?(?P<indent> *)```sh\n(?P<commands>.*?)^(?P=indent)```$"
+    r"(?:\s*^(?P=indent)```text\n(?P<prints>.*?)^(?P=indent)```$)?",
     re.MULTILINE | re.DOTALL,
 )
 ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -49,7 +52,10 @@ class Failed(Exception):
 def blocks(text: str) -> list[Block]:
     found = [
         Block(
-            text.count("\n", 0, match.start("commands")), match["how"] or "", match["commands"], match["prints"] or ""
+            line=text.count("\n", 0, match.start("commands")),
+            how=match["how"] or "",
+            commands=re.sub(f"(?m)^{match['indent']}", "", match["commands"]),
+            prints=match["prints"] or "",
         )
         for match in BLOCK.finditer(text)
     ]
