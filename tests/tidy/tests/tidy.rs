@@ -215,7 +215,7 @@ fn functions_that_documents_name_exist() {
 fn the_package_has_the_settings_of_the_manual() {
     let manual = fs::read_to_string(root().join("docs/guides/operations.md")).unwrap();
     let packed = fs::read_to_string(root().join("xtask/packaging/binnacle-store.default")).unwrap();
-    let shown = manual.lines().filter(|line| line.starts_with("ETCD_"));
+    let shown = manual.lines().map(str::trim_start).filter(|line| line.starts_with("ETCD_"));
     let packed =
         packed.lines().filter_map(|line| line.strip_prefix('#')).filter(|line| line.starts_with("ETCD_"));
     assert_eq!(shown.collect::<Vec<_>>(), packed.collect::<Vec<_>>());
