@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A real kubelet joins `binnacle up` as docs/guides/machines.md says, and runs pods in containers. Usage:
+# A real kubelet joins `binnacle up` as docs/guides/own-kubelet.md says, and runs pods in containers. Usage:
 # kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. node.sh says what it needs. Ends with a non-zero status at the first
 # thing that does not work.
 set -euo pipefail

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of docs/guides/operations.md, run on real processes: three members with TLS and users, a backup, a member lost for
+# The procedures of docs/guides/{operations,store-*}.md, run on real processes: three members with TLS and users, a backup, a member lost for
 # good and replaced, a learner, a full quota; and those for the store in docs/guides/disaster-recovery.md.
 # Usage: operations.sh BINNACLE [PORT]. Needs openssl and curl.
 # Ends with a non-zero status at the first command that does not do what the page says.
@@ -57,7 +57,7 @@ start() { # NAME STATE INITIAL_CLUSTER [FLAGS...]
 }
 type_page() { # HEADING PLACEHOLDER VALUE
   local block
-  block=$(awk -v heading="### $1" '/^##/ {here = $0 == heading} /^```/ {code = !code; next} here && code' "$recovery_page")
+  block=$(awk -v heading="### $1" '/^##/ {here = $0 == heading} /^ *```/ {code = !code; next} here && code' "$recovery_page")
   [ -n "$block" ] || fail "no commands below $1"
   bash -ec "${block//$2/$3}"
 }
@@ -152,7 +152,7 @@ until_it_works etcdctl endpoint health
 step "a member is reset, and gets the data of the others"
 etcdctl put after restore >/dev/null
 stop m2
-type_page "Reset a member of the store" DATA_DIR m2.data
+type_page "Resetting a store member" DATA_DIR m2.data
 start m2 existing "$initial"
 until_it_works knows "$(client m2)" after restore
 
@@ -161,10 +161,10 @@ stop m2
 set_flags m2 new "$initial"
 export ETCDCTL_ENDPOINTS="$(client m1),$(client m3)"
 until_it_works etcdctl endpoint health
-if type_page "Recover the store" FLAGS "--yes ${flags[*]}" >last 2>&1; then fail "a cluster that serves was split"; fi
+if type_page "Recovering the store" FLAGS "--yes ${flags[*]}" >last 2>&1; then fail "a cluster that serves was split"; fi
 grep -q 'the cluster lives' last || fail "refused with another text: $(cat last)"
 stop m1; stop m3
-type_page "Recover the store" FLAGS "--yes ${flags[*]}" >/dev/null
+type_page "Recovering the store" FLAGS "--yes ${flags[*]}" >/dev/null
 start m2 new "$initial"
 export ETCDCTL_ENDPOINTS="$(client m2)"
 until_it_works is_added m4 "$(peer m4)"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of docs/guides/{backup,undelete}.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
+# The commands of docs/guides/{backup,restore,history,undelete}.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
 # restore. Usage: past.sh BINNACLE FOLDER_OF_WEED FOLDER_OF_KUBECTL. Needs root: all of it runs in a network namespace
 # with only loopback, and ends with the script. Ends with a non-zero status at the first thing that does not work.
 set -euo pipefail

@@ -2,7 +2,7 @@
 """Drives real members of the store into their limits of disk, quota and memory, with steps drawn from a seed.
 
 The laws: no member ends; its memory stays within twice its budget; a lasting refusal comes with the alarm NOSPACE; a
-majority with room serves; the way out in docs/guides/operations.md heals; no acknowledged write is lost.
+majority with room serves; docs/guides/store-maintenance.md heals it; no acknowledged write is lost.
 Needs root, and runs in network and mount namespaces of its own.
 """
 

@@ -4,10 +4,24 @@ import gzip
 import json
 import signal
 
+from guide_sections import read_blocks
 from testbed import images
 from testbed.machine import CONTAINERD_SETTINGS, NODE, Machine, Process
 
-from .site import Site, ask, doctor_is_content, eventually, invitation, page, ready, refusal, require, run_pod, serve
+from .site import (
+    Site,
+    ask,
+    doctor_is_content,
+    eventually,
+    invitation,
+    ready,
+    refusal,
+    require,
+    require_output,
+    run_block,
+    run_pod,
+    serve,
+)
 
 # Everything that a node changes. Not in it: what containerd's shims and iptables leave in /run.
 FOOTPRINT = """
@@ -33,11 +47,14 @@ def run(site: Site) -> None:
 
     site.step("one command, and a Service answers by its name")
     first.prepare_node(site.images)
-    first.type(page("Your own settings"))
+    write_drop_in, show_capacity = read_blocks("node-configuration")
+    run_block(first, write_drop_in)
     before = first.type(FOOTPRINT)
-    member = ready(first, "binnacle up --with-node")
-    require("\nweb-" in f"\n{first.type(page('Try it'))}", "the page's example gets no answer")
-    eventually(first, "kubectl get node first -o jsonpath={.status.capacity.pods}", "^40$")
+    start, print_token = read_blocks("nodes", "Adding nodes")
+    member = ready(first, start.commands)
+    require_output(start, member.output())
+    for block in [print_token, *read_blocks("nodes", "Testing the cluster"), show_capacity]:
+        run_block(first, block)
     first.type("kubectl delete deployment,service web --wait=false")
 
     manifests(site, first)
@@ -73,7 +90,7 @@ def checks_change_nothing(site: Site, machine: Machine) -> None:
 
 def manifests(site: Site, member: Machine) -> None:
     site.step("a local volume comes from the folder of manifests, which is kept")
-    member.type(page("Manifests"))
+    run_block(member, read_blocks("manifests")[0])
     member.type("echo 'kind: [' >binnacle-data/manifests/broken.yaml")
     eventually(member, "binnacle doctor", "^warning .*broken.yaml")
     member.type("rm binnacle-data/manifests/broken.yaml")
@@ -123,6 +140,7 @@ def second_node(site: Site, member: Machine) -> None:
     run_pod(member, "client", member, "exec sleep inf")
     answer = ask(member, "client", "far")
     doctor_is_content(member, 2)
+    run_block(member, read_blocks("air-gap")[0])
     eventually(member, "kubectl get storageclass local")
 
     site.step("pods go on while the node is stopped or killed")

@@ -1,4 +1,4 @@
-"""The machines of a scenario, the page of the manual, and checks that several scenarios make."""
+"""The machines of a scenario, the blocks of the guides, and checks that several scenarios make."""
 
 import json
 import pathlib
@@ -6,10 +6,10 @@ import re
 import shutil
 import time
 
+from pages import Block, missing_line
 from testbed import host, images
 from testbed.machine import NODE, Machine, Process
 
-PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/guides/nodes.md"
 PATIENCE_S = 100
 
 
@@ -41,9 +41,13 @@ class Site:
                     shutil.copytree(machine.file(path), self.logs / machine.name, dirs_exist_ok=True)
 
 
-def page(heading: str) -> str:
-    """The first block of code below that heading."""
-    return PAGE.read_text().partition(f"# {heading}\n")[2].split("```")[1].partition("\n")[2]
+def run_block(machine: Machine, block: Block) -> None:
+    require_output(block, machine.type(block.commands))
+
+
+def require_output(block: Block, output: str) -> None:
+    missing = missing_line(block.prints, output)
+    require(missing is None, f"`{block.commands}` did not print {missing!r}:\n{output}")
 
 
 def require(holds: object, otherwise: str) -> None:

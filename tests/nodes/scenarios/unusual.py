@@ -2,6 +2,7 @@
 
 import json
 
+from guide_sections import read_listing
 from testbed import host
 from testbed.machine import NODE, Machine
 
@@ -12,7 +13,6 @@ from .site import (
     eventually,
     invitation,
     lease_is_renewed,
-    page,
     ready,
     refusal,
     require,
@@ -44,7 +44,7 @@ def other_network(site: Site) -> None:
     site.step("network, kube-proxy and DNS are left to other programs")
     near.type("kubectl delete pod client")
     member.stop()
-    near.type(f"cat >up.yaml <<'END'\n{page('Network and names')}END")
+    near.type(f"cat >up.yaml <<'END'\n{read_listing('node-configuration', 'yaml')}END")
     near.start("binnacle up --config up.yaml")
     for machine in (near, far):
         eventually(machine, "! ip link show binnacle0 && ! grep -qsx kube-proxy /proc/[0-9]*/comm")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 MEDIA = "application/vnd.oci.image"
 MANIFEST = f"{MEDIA}.manifest.v1+json"
 MODES = {"tmp": 0o1777, "var/tmp": 0o1777, "bin/nnp": 0o6755}
-# As docs/guides/nodes.md names them.
+# As docs/guides/air-gap.md names them.
 BUSYBOX = "docker.io/library/busybox:1.37"
 COREDNS = "registry.k8s.io/coredns/coredns:v1.14.2"
 PAUSE = "registry.k8s.io/pause:3.10.2"

@@ -1,11 +1,13 @@
-"""Types the commands of docs/guides/disaster-recovery.md as they are written.
+"""Types the commands of docs/guides/disaster-recovery.md as they are written, and compares their outputs.
 
 Each command ends with a comment such as `# on m2, m3`. Words in capitals are placeholders.
 """
 
 import re
 import shlex
-from pathlib import Path
+
+from guide_sections import read_blocks
+from pages import missing_line
 
 from .advice import record_effect, type_command
 from .cluster import Cluster
@@ -13,10 +15,9 @@ from .expectations import serving
 from .hardware import run
 from .machine import Machine, note
 from .operations import insist, type_invitation
-from .outcome import Broken, Invalid, Law, require
+from .outcome import Broken, Law, require
 from .script import step
 
-PAGE = Path(__file__).parents[4] / "docs/guides/disaster-recovery.md"
 LABELS = {"m1": "a", "m2": "b", "m3": "c"}
 
 
@@ -25,24 +26,26 @@ def type_page(cluster: Cluster, heading: str) -> None:
     """Types the commands below that heading of the page on disaster recovery. Its m1, m2 and m3 are a, b and c."""
     placeholders = {"TARGET": str(cluster.root / "backup"), "KEY_FILE": str(cluster.root / "backup.key")}
 
-    for line in commands_below(heading):
-        command, _, comment = line.partition("# on ")
-        require(comment, f"`{line}` names no machine")
-
-        for name in comment.partition(":")[0].split(", "):
-            machine = cluster.machine(LABELS[name])
-            placeholders["ADDRESS"] = cluster.advertised(machine)
-            output = type_on(cluster, machine, [placeholders.get(word, word) for word in shlex.split(command)])
-            if invitation := re.search(r"--join (?P<URL>\S+) --token (?P<TOKEN>\S+)", output):
-                placeholders |= invitation.groupdict()
+    for block in read_blocks("disaster-recovery", heading):
+        lines = block.commands.replace("\\\n", "").splitlines()
+        output = "\n".join(type_line(cluster, line, placeholders) for line in lines)
+        if missing := missing_line(block.prints, output):
+            raise Broken(Law.COMMANDS, f"disaster-recovery.md:{block.line} did not print {missing!r}:\n{output}")
 
 
-def commands_below(heading: str) -> list[str]:
-    for section in re.split(r"^##+ ", PAGE.read_text(), flags=re.MULTILINE):
-        block = re.search(r"```sh\n(.*?)```", section, re.DOTALL)
-        if block and section.startswith(f"{heading}\n"):
-            return block[1].replace("\\\n", "").splitlines()
-    raise Invalid(f"{PAGE.name} has no commands below {heading!r}")
+def type_line(cluster: Cluster, line: str, placeholders: dict[str, str]) -> str:
+    """Returns the output of all machines. A printed join command sets the placeholders URL and TOKEN."""
+    command, _, comment = line.partition("# on ")
+    require(comment, f"`{line}` names no machine")
+
+    output = ""
+    for name in comment.split(", "):
+        machine = cluster.machine(LABELS[name])
+        placeholders["ADDRESS"] = cluster.advertised(machine)
+        output += type_on(cluster, machine, [placeholders.get(word, word) for word in shlex.split(command)])
+    if invitation := re.search(r"--join (?P<URL>\S+) --token (?P<TOKEN>\S+)", output):
+        placeholders.update(invitation.groupdict())
+    return output
 
 
 def type_on(cluster: Cluster, machine: Machine, words: list[str]) -> str:

@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# Functions for operator_guides.py, which sources this file in a shell with its own network, mount and PID namespaces.
+
+export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=20s
+work=$PWD
+
+etcdctl() { binnacle ctl "$@"; }
+etcdutl() { binnacle utl "$@"; }
+
+stop() { kill "$1" && while kill -0 "$1" 2>/dev/null; do sleep 0.1; done; }
+stop_member() { stop "$(cat binnacle-data/lock)"; }
+
+# Usage: start_store N [VARIABLE=VALUE...]. Stands in for systemd, with the guide's settings and a quota that is easy to fill.
+start_store() {
+  local settings
+  ip address replace "10.0.0.$1/32" dev lo
+  mapfile -t settings < <(sed "1,5 {s/m1/m$1/; s/10.0.0.1/10.0.0.$1/}; s|/etc/binnacle/||; s/=member/=m$1/" settings)
+  env "${settings[@]}" "${@:2}" binnacle store --data-dir "m$1.data" --quota-backend-bytes 2000000 --bcrypt-cost 4 >"m$1.log" 2>&1 &
+  echo $! >"m$1.pid"
+}
+
+find_member_id() { etcdctl member list | grep -F "10.0.0.$1:2380" | cut -d, -f1; }
+
+create_secret() {
+  kubectl create namespace shop &&
+    kubectl -n shop create secret generic db --from-literal password=old
+}
+
+wait_for_web() { kubectl -n shop rollout status deployment web; }
+
+create_shop() {
+  create_secret &&
+    kubectl -n shop create deployment web --image registry.example/web:1 && wait_for_web &&
+    kubectl -n shop set image deployment/web web=registry.example/web:2 && wait_for_web
+}
+
+# Sets TIME to a moment before the changes. The pause exceeds the 2.5 s by which a write's timestamp can lag.
+change_shop() {
+  wait_for_web && sleep 3 && TIME=$(date -u +%FT%T.%3NZ) &&
+    kubectl -n shop scale deployment web --replicas 3 && wait_for_web &&
+    kubectl -n shop create configmap later &&
+    kubectl -n shop patch secret db --patch '{"stringData": {"password": "new"}}'
+}
+
+# Each machine is a directory and a network namespace on a bridge without a route out.
+create_machines() {
+  mount -t tmpfs none /run || return
+  ip link add wire up type bridge
+  for n in 1 2 3; do
+    mkdir "m$n"
+    ip netns add "m$n"
+    ip link add "to$n" type veth peer name eth0 netns "m$n"
+    ip link set "to$n" master wire up
+    ip -n "m$n" address add "192.168.7.$n/24" dev eth0
+    ip -n "m$n" link set eth0 up
+    ip -n "m$n" link set lo up
+  done
+  binnacle() { ip netns exec "$machine" binnacle "$@"; }
+}
+
+use_machine() { machine=$1 && cd "$work/$1"; }
