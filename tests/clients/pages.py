@@ -12,6 +12,7 @@ changes how it runs:
     <!-- not run: REASON -->
     <!-- until: TEXT -->       in another terminal; the page goes on when TEXT was printed
     <!-- eventually -->        again and again, until it succeeds and prints its `text` block
+    <!-- file: PATH -->        not run, but written to this file; for a block of any language but `sh`
 
 Blocks and their comments may be indented, as in a numbered list. The commands run without the indentation of the fence.
 """
@@ -24,6 +25,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 from collections.abc import Callable
 
@@ -33,6 +35,9 @@ BLOCK = re.compile(
     r"^(?: *<!-- (?P<how>[^\n]*) -->\n)?(?P<indent> *)```sh\n(?P<commands>.*?)^(?P=indent)```$"
     r"(?:\s*^(?P=indent)```text\n(?P<prints>.*?)^(?P=indent)```$)?",
     re.MULTILINE | re.DOTALL,
+)
+FILE = re.compile(
+    r"^(?P<indent> *)<!-- file: (?P<path>\S+) -->\n *```\w+\n(?P<content>.*?)^(?P=indent)```$", re.MULTILINE | re.DOTALL
 )
 ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
@@ -59,6 +64,11 @@ def blocks(text: str) -> list[Block]:
         )
         for match in BLOCK.finditer(text)
     ]
+    for match in FILE.finditer(text):
+        content, path = shlex.quote(textwrap.dedent(match["content"])), shlex.quote(match["path"])
+        write = f'mkdir -p "$(dirname {path})"\nprintf %s {content} >{path}\n'
+        found.append(Block(text.count("\n", 0, match.start("content")), "", write, ""))
+    found.sort(key=lambda block: block.line)
     return [block for block in found if not block.how.startswith("not run: ")]
 
 
@@ -147,14 +157,15 @@ class Shell:
         self.bash.wait()
 
 
-def run_page(binnacle: pathlib.Path, page: pathlib.Path) -> None:
+def run_page(binnacle: pathlib.Path, page: pathlib.Path, before: str = "", after: str = "") -> None:
+    """`before` and `after` are commands that set up the page's prerequisites and check its results."""
     found, began = blocks(page.read_text()), time.monotonic()
     if not found:
         sys.exit(f"{page} has no commands to run")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as root:
         shell = Shell(binnacle, pathlib.Path(root))
         try:
-            for block in found:
+            for block in [Block(0, "", before, ""), *found, Block(0, "", after, "")]:
                 shell.run_as_marked(block)
         except Failed as failure:
             sys.exit(f"{page}:{block.line}: the block {failure}")
