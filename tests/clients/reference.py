@@ -31,20 +31,34 @@ def output(*words: str, program: str | None = None) -> str:
 
 def helps(program: str, *path: str) -> Iterator[tuple[str, str]]:
     """The command with its help, then all commands below it."""
-    text = output("binnacle", *path, "-h", program=program)
+    is_replaced = bool(path) and path[0] in REPLACED
+    text = output("binnacle", *(["help", *path] if is_replaced else [*path, "-h"]), program=program)
     yield " ".join(path), text
 
-    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    if path:
+        listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    else:
+        listed = text.partition("\nUsage:")[2].partition("\nOptions:")[0]
     for name in re.findall(r"^  (\S+)", listed, re.MULTILINE):
-        if name not in {"help", *REPLACED}:
+        if name != "help":
             yield from helps(program, *path, name)
+
+
+def check_examples(program: str, texts: dict[str, str]) -> None:
+    """Exits unless every command has examples, and accepts their flags. `--help` keeps an example from running."""
+    for name, text in texts.items():
+        examples = re.findall(r"binnacle ([^|)\n]*)", text.partition("\nExamples:\n")[2])
+        if name and not examples:
+            sys.exit(f"`{name}` has no example in crates/binnacle/src/cli/examples.txt")
+        for example in examples:
+            output("binnacle", *example.partition(" -- ")[0].split(), "--help", program=program)
 
 
 def commands(texts: dict[str, str]) -> str:
     page = ""
     for name, text in texts.items():
         lines = [line.rstrip() for line in text.splitlines() if "-h, --help" not in line]
-        body = "\n".join(lines).removesuffix("Options:").rstrip()
+        body = "\n".join(lines).replace("Options:\n\n", "").rstrip()
         page += f"\n{'###' if ' ' in name else '##'} {name or 'binnacle'}\n\n```text\n{body}\n```\n"
     return page
 
@@ -103,6 +117,7 @@ def main() -> None:
         os.environ.clear()
         os.environ.update(PATH=search_path, HOME=folder)
         texts = dict(helps(program))
+        check_examples(program, texts)
         problems = stale_lines("commands.md", commands(texts)) + stale_lines("variables.md", variables(texts))
         problems += stale_lines("metrics-list.md", metrics(program, folder))
 

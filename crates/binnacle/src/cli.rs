@@ -6,6 +6,7 @@
 
 mod clusters;
 mod explain;
+mod help;
 pub(crate) mod node;
 pub(crate) mod past;
 pub(crate) mod rehearsal;
@@ -25,29 +26,13 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::clusters::{Background, Down, Format, Kubeconfig, KubeconfigAction, Lifetime};
 pub(crate) use self::explain::Explain;
-
-/// Printed by `--help` and by `binnacle` without arguments: the first commands to try, then all commands.
-const HELP: &str = "\
-{about-with-newline}
-Start here:
-  binnacle up --nodes 3       A whole control plane on this machine; it prints what to type next
-  binnacle up -- COMMAND      A fresh one for as long as the command runs
-  binnacle local-cluster      Three members that survive the loss of one
-  binnacle up --advertise IP  The first of several machines; it prints the command for the others
-  binnacle up --with-node     A control plane that also runs containers on this machine; needs root
-  binnacle top                What runs in them, live
-  binnacle help up            The flags of a command
-
-{usage-heading} {usage}
-
-{all-args}{after-help}";
+pub(crate) use self::help::build_command;
 
 #[derive(Debug, Parser)]
 #[command(
     name = "binnacle",
     version,
-    about = "An etcd-compatible Raft store, a Kubernetes-compatible API server and a scheduler in one binary",
-    help_template = HELP
+    about = "An etcd-compatible Raft store, a Kubernetes-compatible API server and a scheduler in one binary"
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -56,70 +41,95 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a whole control plane in one process: store, API server, scheduler and controllers
+    /// Start a control plane in one process
+    ///
+    /// It contains the store, the API server, the scheduler and the controllers.
     Up(Box<Up>),
-    /// Run a three-member cluster as local processes, each with store, API server, scheduler and controllers
+    /// Start a three-member control plane as local processes
     LocalCluster(LocalCluster),
-    /// Stop a cluster that `up` or `local-cluster` runs; a temporary one is deleted
+    /// Stop a local cluster, and delete it if it is temporary
     Down(Down),
-    /// Show the clusters that you run on this machine
+    /// List your running clusters on this host
     List(Format),
-    /// Keep the contexts of those clusters in your own kubeconfig
+    /// Add local clusters to your kubeconfig, or remove them
     Kubeconfig(Kubeconfig),
-    /// List and remove the machines of a control plane, and make tokens with which more of them join
+    /// Manage control plane members and join tokens
     Member(Member),
-    /// Make this machine a node that runs containers: configures and supervises containerd, kubelet and kube-proxy
+    /// Run this host as a node with real containers
+    ///
+    /// It configures and supervises containerd, kubelet and kube-proxy.
     Node(node::Node),
-    /// Print a script that prepares a kubelet which you run yourself: `binnacle node-config | ssh NODE sh`
+    /// Print a setup script for a kubelet that you manage
     NodeConfig(node::NodeConfig),
-    /// Compare the members' data and settings, check disks, clocks, certificates and webhooks, and say what to do
+    /// Check the cluster's health and suggest fixes
+    ///
+    /// It compares the members' data and settings, and checks disks, clocks, certificates and webhooks.
     Doctor(Doctor),
-    /// After the loss of most members: make this machine's stopped member a cluster of one. Says first what may be lost
+    /// Recover from quorum loss with one surviving member
+    ///
+    /// This host's stopped member becomes a single-member cluster. The command first reports what may be lost.
     Recover(repair::Recover),
-    /// List, verify and restore the continuous backup of --backup-to
+    /// List, verify and restore continuous backups (--backup-to)
     #[command(subcommand)]
     Backup(past::Backup),
-    /// Show each change of an object or a key, with its time and who made it
+    /// Show when an object or a key changed, and who changed it
     History(past::History),
-    /// Bring back a deleted object with its dependents, a namespace, a Helm release, a CRD with its objects, or keys
+    /// Restore deleted objects, namespaces, Helm releases or keys
+    ///
+    /// An object is restored with its dependents, and a CRD with its custom resources.
     Undelete(past::Undelete),
-    /// Return objects, a namespace or a Helm release to what they were at a time
+    /// Roll objects, a namespace or a Helm release back in time
     Revert(past::Revert),
-    /// Replace the CA or the key of service accounts on all members, while the cluster runs
+    /// Rotate the CA or the ServiceAccount key of a running cluster
     Rotate(Rotate),
-    /// Show why a pod is where it is, and what a workload, a drain or the loss of a zone would do; writes nothing
+    /// Explain pod placement; preview a rollout, drain or outage
+    ///
+    /// It does not change the cluster.
     Explain(Explain),
-    /// Send the calls of webhooks and APIServices to a program on this machine, or skip them
+    /// Send webhook and APIService calls to a local port, or skip them
     Route(rehearsal::Routing),
-    /// Show a cluster live in the browser; `up` and `local-cluster` do it by themselves
+    /// Serve a live dashboard for the browser
+    ///
+    /// `up` and `local-cluster` already serve one.
     StatusPage(StatusPage),
-    /// Show members, nodes, pods and the latest changes in the terminal, live
+    /// Show members, nodes, pods and changes live in the terminal
     Top(Top),
-    /// Run the store alone; takes etcd's flags (also when started under the name `etcd`).
-    /// `store restore SNAPSHOT` makes a data directory from an etcd snapshot, with etcdutl's flags.
-    /// `store recover` is `recover` for a member with these flags
+    /// Run the store, with the flags of etcd
+    ///
+    /// A link to this binary named `etcd` does the same. `store restore` takes the flags of etcdutl.
+    /// `store recover` is `recover` for a member that runs with etcd's flags.
     #[command(disable_help_flag = true)]
     Store(Forwarded),
-    /// Run the API server alone; takes kube-apiserver's flags (also as `kube-apiserver`)
+    /// Run the API server, with the flags of kube-apiserver
+    ///
+    /// A link to this binary named `kube-apiserver` does the same.
     #[command(disable_help_flag = true)]
     Apiserver(Forwarded),
-    /// Run the scheduler alone against a kubeconfig (also as `kube-scheduler`)
+    /// Run the scheduler, with the flags of kube-scheduler
+    ///
+    /// A link to this binary named `kube-scheduler` does the same.
     #[command(disable_help_flag = true)]
     Scheduler(Forwarded),
-    /// Run the controllers alone against a kubeconfig
+    /// Run the controllers, with the flags of kube-controller-manager
+    ///
+    /// A link to this binary named `kube-controller-manager` does the same.
     #[command(disable_help_flag = true)]
     Controllers(Forwarded),
-    /// Talk to the store; takes etcdctl's commands and flags (also as `etcdctl`)
+    /// Read, write and manage the store, like etcdctl
+    ///
+    /// A link to this binary named `etcdctl` does the same.
     #[command(disable_help_flag = true)]
     Ctl(Forwarded),
-    /// Look into snapshots and restore them; takes the flags of `etcdutl snapshot` (also as `etcdutl`)
+    /// Inspect and restore snapshots, like etcdutl
+    ///
+    /// A link to this binary named `etcdutl` does the same.
     #[command(disable_help_flag = true)]
     Utl(Forwarded),
-    /// Print the version of this program, and those of the APIs that it serves
+    /// Print the versions of Binnacle and of the APIs it serves
     Version(Format),
-    /// Print a completion script for a shell: `source <(binnacle completion bash)`
+    /// Print a shell completion script
     Completion(Completion),
-    /// Write the manual pages into a folder: `binnacle manual ~/.local/share/man/man1`
+    /// Write man pages into a directory
     Manual(Manual),
 }
 
@@ -137,20 +147,20 @@ pub(crate) struct Completion {
 
 #[derive(Debug, Args)]
 pub(crate) struct Manual {
-    /// The folder, made if missing
+    /// The directory, created if missing
     pub(crate) folder: PathBuf,
 }
 
 #[derive(Debug, Default, Args)]
-#[command(after_help = "The folder remembers the flags, so a later start needs only --dir.")]
+#[command(after_help = "The flags are saved in the data directory, so a later start needs only --dir.")]
 pub(crate) struct Up {
-    /// Folder of the data, certificates and admin.kubeconfig; made if missing
+    /// Directory for the data, certificates and admin.kubeconfig; created if missing
     #[arg(long, default_value = "binnacle-data")]
     pub(crate) dir: PathBuf,
     /// Simulated nodes: they keep their Lease and move pods to Running [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
     pub(crate) nodes: Option<u32>,
-    /// Addresses of Services: a CIDR, or one of each IP family [default: 10.0.0.0/16, unless the machine is in it]
+    /// The service CIDR, or one for each IP family [default: 10.0.0.0/16, unless the machine is in it]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one [default: *]
@@ -188,7 +198,7 @@ pub(crate) struct Up {
     pub(crate) encrypt_secrets: bool,
     #[command(flatten)]
     pub(crate) backup: past::BackupFlags,
-    /// YAML file with flags of the parts, in the sections apiserver, store, scheduler, controllers and nodes
+    /// YAML file with component flags, in the sections apiserver, store, scheduler, controllers and nodes
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// More names and addresses by which clients reach the API server, for its certificate
@@ -216,13 +226,13 @@ pub(crate) struct LocalCluster {
     /// Number of members, an odd number [default: as many as the folder has, in a new one 3]
     #[arg(long, value_parser = odd_members)]
     pub(crate) members: Option<u8>,
-    /// Folder of the members' data, the certificates and admin.kubeconfig; made if missing
+    /// Directory for the members' data, the certificates and admin.kubeconfig; created if missing
     #[arg(long, default_value = "binnacle-cluster")]
     pub(crate) dir: PathBuf,
     /// Simulated nodes [default: as in the last start, at first 0]
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=i64::from(simulator::NODES_MAX)))]
     pub(crate) nodes: Option<u32>,
-    /// Addresses of Services: a CIDR, or one of each IP family [default: as in the last start, at first 10.0.0.0/16]
+    /// The service CIDR, or one for each IP family [default: as in the last start, at first 10.0.0.0/16]
     #[arg(long, value_name = "CIDRS")]
     pub(crate) service_cluster_ip_range: Option<ServiceRanges>,
     /// Controllers to run, by the names of kube-controller-manager: `*` for all, `-foo` for all but one
@@ -258,7 +268,7 @@ pub(crate) struct StatusPage {
     /// Where the page listens: ADDRESS:PORT or a port of localhost [default: a free port from 8500]
     #[arg(long, value_name = "ADDRESS", value_parser = page_address)]
     pub(crate) listen: Option<PageAddress>,
-    /// Kubeconfig file, whose rights the page has
+    /// Kubeconfig file, whose permissions the page has
     /// [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -269,7 +279,7 @@ pub(crate) struct StatusPage {
 
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// Print everything once as plain text; so it does when the output is no terminal
+    /// Print everything once as plain text; this is the default when the output is not a terminal
     #[arg(long)]
     pub(crate) once: bool,
     /// Kubeconfig file [default: those in KUBECONFIG, else binnacle-data/admin.kubeconfig, else ~/.kube/config]

@@ -7,11 +7,11 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::{ExitCode, Termination};
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::FromArgMatches as _;
 use ctl::Program;
 use tracing::Level;
 
-use crate::cli::{Cli, Command, Member};
+use crate::cli::{Cli, Command, Member, build_command};
 use crate::commands::{
     self, backup, clusters, doctor, explain, history, kubeconfig, local_cluster, manual, node_config,
     offline, recover, rotate, route, status_page, top, up,
@@ -35,7 +35,7 @@ pub fn main() -> ExitCode {
     drop(platform::raise_file_limit());
 
     let words = arguments(std::env::args_os().collect());
-    let cli = Cli::try_parse_from(&words).unwrap_or_else(|error| {
+    let cli = parse(&words).unwrap_or_else(|error| {
         if error.use_stderr() {
             detach::refuse(&words);
         }
@@ -64,7 +64,7 @@ pub fn main() -> ExitCode {
         Command::Top(options) => block_on(top::run(options)),
         Command::Manual(options) => exit_code(manual::write(&options.folder)),
         Command::Completion(options) => {
-            clap_complete::generate(options.shell, &mut Cli::command(), "binnacle", &mut std::io::stdout());
+            clap_complete::generate(options.shell, &mut build_command(), "binnacle", &mut std::io::stdout());
             ExitCode::SUCCESS
         }
         Command::Member(Member { action: None, process: Some(options), .. }) => {
@@ -111,6 +111,12 @@ pub fn main() -> ExitCode {
         Command::Ctl(forwarded) => ctl::main(Program::Etcdctl, forwarded.arguments, offline::OFFLINE),
         Command::Utl(forwarded) => ctl::main(Program::Etcdutl, forwarded.arguments, offline::OFFLINE),
     }
+}
+
+fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
+    let mut command = build_command();
+    let matches = command.try_get_matches_from_mut(words)?;
+    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Inserts the subcommand that the program's name selects.

@@ -5,20 +5,8 @@ use std::path::PathBuf;
 use apimachinery::selector::LabelSelector;
 use clap::Args;
 
-const EXAMPLES: &str = "\
-Questions:
-  binnacle explain pod web-1                     Why it is on its node, or pending
-  binnacle explain deployment web --replicas 50  Where the pods of a workload of any kind are, or would go
-  binnacle explain deployment web --room         How many more replicas fit
-  helm template shop ./chart | binnacle explain -f -
-  binnacle explain drain node-1 node-2           What `kubectl drain` would move, and what would stop it
-  binnacle explain drain -l pool=old
-  binnacle explain loss node-1                   What would happen if these nodes failed
-  binnacle explain zone eu-west-1a               The same for all nodes of a zone
-  binnacle explain spare                         Which nodes could go";
-
 #[derive(Debug, Args)]
-#[command(arg_required_else_help = true, after_help = EXAMPLES)]
+#[command(arg_required_else_help = true)]
 pub(crate) struct Explain {
     /// `KIND NAME` or `KIND/NAME` of a pod or a workload; `drain NODE...`, `loss NODE...`, `zone ZONE...`
     /// or `spare [NODE...]`

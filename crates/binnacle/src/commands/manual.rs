@@ -7,17 +7,16 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
-use clap::CommandFactory as _;
 use clap_mangen::Man;
 
-use crate::cli::Cli;
+use crate::cli::build_command;
 
 /// Width of the texts of replaced programs. `man` does not wrap them.
 const COLUMNS: &str = "76";
 
 pub(crate) fn write(folder: &Path) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let mut program = Cli::command().disable_help_subcommand(true);
+    let mut program = build_command().disable_help_subcommand(true);
     program.build();
     for command in program.get_subcommands().filter(|command| !command.is_hide_set()) {
         let is_replaced = command.is_disable_help_flag_set();
@@ -37,6 +36,7 @@ fn save(folder: &Path, page: &Man, flags: Option<&str>) -> Result<()> {
             page.render_name_section(&mut text)?;
             page.render_synopsis_section(&mut text)?;
             page.render_description_section(&mut text)?;
+            page.render_extra_section(&mut text)?;
             text.extend(format!(".SH FLAGS\n.nf\n{}.fi\n", escaped(flags)).bytes());
         }
     }
