@@ -24,7 +24,10 @@ use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use wire::etcdserverpb as pb;
 use wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use wire::etcdserverpb::{request_op, response_op};
@@ -249,6 +252,36 @@ impl Storage {
         };
         let page = self.range(request).await?;
         Ok(Page { revision: if revision == 0 { page.revision } else { revision }, ..page })
+    }
+
+    /// Like `page_raw`, in the store of `prefix` and decrypted.
+    pub(crate) async fn page(
+        &self,
+        prefix: &str,
+        start: Option<Bytes>,
+        revision: i64,
+    ) -> Result<Page, ReadError> {
+        self.decrypt_page(self.of(prefix).page_raw(prefix, start, revision).await?).await
+    }
+
+    /// Opens a watch stream that begins with the requests `first`, and returns the sender of further ones.
+    pub(crate) async fn watch(
+        &self,
+        first: Vec<pb::watch_request::RequestUnion>,
+    ) -> Result<(mpsc::Sender<pb::WatchRequest>, tonic::Streaming<pb::WatchResponse>), tonic::Status> {
+        let (requests, outgoing) = mpsc::channel(16);
+        let first: Vec<_> =
+            first.into_iter().map(|request| pb::WatchRequest { request_union: Some(request) }).collect();
+        let mut request = tonic::Request::new(tokio_stream::iter(first).chain(ReceiverStream::new(outgoing)));
+        // A member without a leader must end the stream, so that another member can be used.
+        request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
+        Ok((requests, self.client.watch.clone().watch(request).await?.into_inner()))
+    }
+
+    /// Fails if the store cannot be read at `revision`.
+    pub(crate) async fn check_revision(&self, revision: i64) -> Result<(), ReadError> {
+        let key = Bytes::from(self.root());
+        self.range(pb::RangeRequest { key, revision, count_only: true, ..Default::default() }).await.map(drop)
     }
 
     /// All rows under `prefix` at one revision, read in pages.

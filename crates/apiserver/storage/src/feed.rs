@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use apimachinery::kinds::{Catalog, Resource, Text};
@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use supervise::Task;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use wire::etcdserverpb as pb;
 use wire::mvccpb;
@@ -70,6 +69,7 @@ pub struct Feed {
     cache: Arc<WatchCache>,
     readers: Vec<Arc<dyn Reader>>,
     revision: watch::Sender<i64>,
+    replay_floor: AtomicI64,
     waiting: AtomicUsize,
     request_progress: Notify,
     /// Since when the feed has had no watch on the store, and why.
@@ -125,6 +125,7 @@ impl Feed {
             cache,
             readers,
             revision: watch::Sender::new(0),
+            replay_floor: AtomicI64::new(0),
             waiting: AtomicUsize::new(0),
             request_progress: Notify::new(),
             interrupted: Mutex::default(),
@@ -134,6 +135,12 @@ impl Feed {
     /// The cache and all readers have processed everything up to this revision; 0 before the first read.
     pub fn revision(&self) -> i64 {
         *self.revision.borrow()
+    }
+
+    /// Earlier revisions were served from a state that had to be read again. It may have lacked changes, so clients
+    /// that have such a revision must list again.
+    pub(crate) fn replay_floor(&self) -> i64 {
+        self.replay_floor.load(Ordering::Acquire)
     }
 
     /// Waits until `revision` was processed; returns `false` if the deadline came first.
@@ -242,6 +249,7 @@ impl Feed {
         }
         self.storage.unreadable().replace(unreadable, |key| self.parse(key.as_bytes()).is_some());
         found.keys().for_each(|prefix| drop(self.cache.kind_of(prefix)));
+        self.replay_floor.store(revision.min(self.revision() + 1), Ordering::Release);
         self.cache.begin_at(self.store, revision);
         for (prefix, kind) in self.cache.kinds().into_iter().filter(|(prefix, _)| self.follows(prefix)) {
             let objects = found.remove(&prefix).unwrap_or_default();
@@ -335,7 +343,6 @@ impl Feed {
     async fn open_watch(
         &self,
     ) -> Result<(mpsc::Sender<pb::WatchRequest>, tonic::Streaming<pb::WatchResponse>), Ended> {
-        let (requests, outgoing) = mpsc::channel(16);
         let root = self.storage.root();
         let create = pb::WatchCreateRequest {
             range_end: wire::prefix_end(root.as_bytes()),
@@ -345,19 +352,7 @@ impl Feed {
             ..Default::default()
         };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
-        requests
-            .try_send(pb::WatchRequest { request_union: Some(create) })
-            .map_err(|error| Ended::Broken(error.to_string()))?;
-        let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
-        // A member without a leader must end the stream, so that another member can be used.
-        request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
-        let mut client = self.storage.client().watch.clone();
-        let stream = client
-            .watch(request)
-            .await
-            .map_err(|status| Ended::Broken(status.message().to_owned()))?
-            .into_inner();
-        Ok((requests, stream))
+        self.storage.watch(vec![create]).await.map_err(|status| Ended::Broken(status.message().to_owned()))
     }
 
     fn receive(&self, response: pb::WatchResponse, mut undecrypted: Undecrypted) -> Result<(), Ended> {
@@ -498,6 +493,12 @@ fn change(resource: Option<&Arc<Resource>>, item: &str, new: Option<&Arc<Record>
     let (namespace, name) = item.split_once('/').unwrap_or(("", item));
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Change { resource: resource.cloned(), namespace, name, new: new.map(Object::of) }
+}
+
+/// Returns the item of a key, if the feed takes it for an object of `stored`.
+pub(crate) fn parse_item(storage: &Storage, stored: &Resource, key: &[u8]) -> Option<Arc<str>> {
+    let parsed = parse_key(std::str::from_utf8(key).ok()?.strip_prefix(storage.root().as_str())?)?;
+    (parsed.prefix == stored.storage_prefix).then_some(parsed.item)
 }
 
 /// The parts of a key: `/registry/pods/default/a` has the prefix `pods` and the item `default/a`.

@@ -15,6 +15,7 @@ mod names;
 pub mod object;
 pub mod ownership;
 pub mod record;
+mod replay;
 pub mod resources;
 pub mod selection;
 pub mod services;

@@ -4,7 +4,7 @@
 //! - Events of a resource are in the order of revisions. The state at an earlier revision is computed by undoing later
 //!   events, so no snapshots are kept.
 //! - The history is limited in events and bytes, and shrinks with age (expiry.rs); a request for older events gets
-//!   `TooOld`.
+//!   `TooOld`, and is then served from the store (replay.rs).
 //! - A watcher is a position in the history, without a buffer, so a slow one costs nothing and delays no other.
 //!   Only watchers in this process hold back writers and the history (followers.rs).
 //! - An event costs nothing for the watchers of other objects, namespaces, nodes or labels (scopes.rs).
@@ -70,6 +70,10 @@ pub struct CacheEvent {
 }
 
 impl CacheEvent {
+    pub(crate) fn new(ItemChange { item, old, new }: ItemChange, revision: i64) -> CacheEvent {
+        CacheEvent { revision, item, old, new, gone: OnceLock::new() }
+    }
+
     /// The last state, with the revision of this event: the content of a DELETED event. `None` for a creation.
     pub fn gone(&self) -> Option<&Arc<Record>> {
         let old = self.old.as_ref()?;
@@ -77,7 +81,7 @@ impl CacheEvent {
     }
 
     /// Includes what `gone` may allocate.
-    fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         let size = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.size_bytes());
         size(&self.old) + size(self.new.as_ref().map_or(&self.old, |_| &self.new))
     }
@@ -251,6 +255,8 @@ pub struct KindCache {
     followers: Followers,
     /// Held while the index by node is made.
     indexing: tokio::sync::Mutex<()>,
+    /// Held while a past state is read from the store.
+    pub(crate) reading_past: tokio::sync::Mutex<()>,
 }
 
 struct State {
@@ -260,6 +266,8 @@ struct State {
     history: VecDeque<Arc<CacheEvent>>,
     /// Sequence number of the first event in `history`.
     first: u64,
+    /// Sequence number of the first event after the last `reset`.
+    reset_at: u64,
     size_bytes: usize,
     /// The history contains every event after this revision.
     oldest: i64,
@@ -279,6 +287,14 @@ impl State {
     /// The sequence number of the next event.
     fn next(&self) -> u64 {
         self.first + self.history.len() as u64
+    }
+
+    /// The sequence number of the first event after `revision`.
+    fn find_after(&self, revision: i64) -> Result<u64, TooOld> {
+        if revision < self.oldest {
+            return Err(TooOld { wanted: revision, oldest: self.oldest });
+        }
+        Ok(self.first + self.history.partition_point(|event| event.revision <= revision) as u64)
     }
 
     /// Whether the history is larger than so many times its limits.
@@ -304,6 +320,7 @@ impl KindCache {
             revision: if oldest == i64::MAX { 0 } else { oldest },
             history: VecDeque::new(),
             first: 0,
+            reset_at: 0,
             size_bytes: 0,
             oldest,
             pinned: VecDeque::new(),
@@ -316,6 +333,7 @@ impl KindCache {
             own_writes: own_writes::OwnWrites::default(),
             followers: Followers::default(),
             indexing: tokio::sync::Mutex::default(),
+            reading_past: tokio::sync::Mutex::default(),
         }
     }
 
@@ -375,6 +393,7 @@ impl KindCache {
         state.revision = revision;
         // Cursors that had not read all events are now before `first` and get `TooOld`.
         state.first += state.history.len() as u64 + 1;
+        state.reset_at = state.first;
         state.history.clear();
         state.pinned.clear();
         state.size_bytes = 0;
@@ -421,12 +440,17 @@ impl KindCache {
 
     /// Continues after `revision`, which may be in the future.
     pub fn watch_from(self: &Arc<KindCache>, revision: i64) -> Result<Cursor, TooOld> {
-        let state = self.state.read();
-        if revision < state.oldest {
-            return Err(TooOld { wanted: revision, oldest: state.oldest });
-        }
-        let skipped = state.history.partition_point(|event| event.revision <= revision);
-        Ok(Cursor::new(self, state.first + skipped as u64, revision))
+        Ok(Cursor::new(self, self.state.read().find_after(revision)?, revision))
+    }
+
+    /// Like `watch_from`. If the history begins later, it is `Cursor::read` that fails.
+    #[doc(hidden)]
+    pub fn watch_from_any(self: &Arc<KindCache>, revision: i64) -> Cursor {
+        self.watch_from(revision).unwrap_or_else(|_| {
+            let mut cursor = Cursor::new(self, self.state.read().next(), revision);
+            cursor.seek(revision);
+            cursor
+        })
     }
 }
 

@@ -1,11 +1,13 @@
 //! WATCH: reads the events of a resource from a cursor and encodes them in the requested format.
 //!
 //! Invariants:
-//! - Nothing is buffered for a client that does not read; its cursor stays behind until its version is too old.
+//! - Nothing is buffered for a client that does not read; its cursor stays behind. Events that the cache no longer has
+//!   come from the store's history.
 //! - Events are in the order of revisions. A bookmark is sent only after all events up to its revision.
 //! - Headers are sent before the first event.
 //! - A chunk has whole events. A client in this process can have the text of each object handed over, without a copy.
 
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,7 @@ use storage::conversion::{self, unprepared, view_record};
 use storage::item;
 use storage::record::Record;
 use storage::selection::Selection;
-use storage::watch_cache::{CacheEvent, Cursor, Scope, Snapshot, WatchCache};
+use storage::watch_cache::{CacheEvent, Cursor, Scope, Snapshot, TooOld, WatchCache};
 use texts::Handover;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
@@ -44,6 +46,8 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Events read from the history at once, and the approximate size limit of a chunk.
 const EVENTS_AT_ONCE: usize = 128;
 const FRAME_SIZE_BYTES: usize = 64 * 1024;
+/// A watch sends the events that exist before it times out. Reading them from the store may delay its end by this much.
+const REPLAY_GRACE: Duration = Duration::from_secs(5);
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 pub(super) async fn watch(call: Call<'_>) -> Result<Response<Body>, Status> {
@@ -176,10 +180,7 @@ async fn begin(
                     "resource version {revision} is not one of this resource's store"
                 )));
             }
-            let cursor = kind.watch_from(revision).map_err(|too_old| {
-                Status::too_old_resource_version(revision.unsigned_abs(), too_old.oldest.unsigned_abs())
-            });
-            return Ok((None, cursor?));
+            return Ok((None, kind.watch_from_any(revision)));
         }
         Freshness::Any => {}
     }
@@ -255,14 +256,12 @@ impl Watcher {
             let applied = self.cache.revision(self.cursor.kind());
             let events = match self.cursor.read(EVENTS_AT_ONCE) {
                 Ok(events) => events,
-                Err(too_old) => {
-                    self.ended = true;
-                    let (wanted, oldest) = (too_old.wanted.unsigned_abs(), too_old.oldest.unsigned_abs());
-                    return Some(error_frame(
-                        self.output.format,
-                        &Status::too_old_resource_version(wanted, oldest),
-                    ));
-                }
+                // Boxed, so that the many watches that never fall behind stay small.
+                Err(too_old) => match Box::pin(self.replay(too_old)).await {
+                    ControlFlow::Continue(events) if events.is_empty() => continue,
+                    ControlFlow::Continue(events) => events,
+                    ControlFlow::Break(chunk) => return chunk,
+                },
             };
             if events.is_empty() {
                 if self.replaced {
@@ -315,13 +314,53 @@ impl Watcher {
             tokio::select! {
                 biased;
                 () = self.cursor.changed() => {}
-                () = self.stopping.as_mut() => return None,
+                () = self.stopping.as_mut() => return self.end_at_shutdown(),
                 // Clients must start again with the current definition, or learn that it was deleted.
                 () = replaced(&mut self.catalogs, &self.resource), if may_be_replaced => self.replaced = true,
                 // Events that were applied meanwhile must be sent before the bookmark.
                 () = self.timer.as_mut() => {}
             }
         }
+    }
+
+    /// Returns the next events from the store's history, or breaks with the result of `next`.
+    async fn replay(&mut self, too_old: TooOld) -> ControlFlow<Option<Bytes>, Vec<Arc<CacheEvent>>> {
+        self.seen = self.seen.max(too_old.wanted);
+        if Instant::now() >= self.next_bookmark && self.bookmarks {
+            self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+            return ControlFlow::Break(Some(self.bookmark(false)));
+        }
+
+        let (stored, position) = (self.resource.stored(), TooOld { wanted: self.seen, ..too_old });
+        let store = self.server.cacher().store_of(stored);
+        let last = tokio::select! {
+            biased;
+            () = self.stopping.as_mut() => self.end_at_shutdown(),
+            () = tokio::time::sleep_until(self.until + REPLAY_GRACE) => self.bookmarks.then(|| self.bookmark(false)),
+            read = store.replay(stored, &mut self.cursor, position) => match read {
+                Ok(events) => return ControlFlow::Continue(events),
+                Err(TooOld { wanted, oldest }) => {
+                    let status = Status::too_old_resource_version(wanted.unsigned_abs(), oldest.unsigned_abs());
+                    Some(error_frame(self.output.format, &status))
+                }
+            },
+        };
+        self.ended = true;
+        ControlFlow::Break(last)
+    }
+
+    /// A watch gets no event for an unreadable object. The next server may have the missing encryption key, so the
+    /// client must list again instead of resuming after that change.
+    fn end_at_shutdown(&mut self) -> Option<Bytes> {
+        self.ended = true;
+        self.server
+            .cacher()
+            .check_readable(self.resource.stored(), &self.namespace, self.selection.name())
+            .err()?;
+        Some(error_frame(
+            self.output.format,
+            &Status::expired("the watch has missed a change of an unreadable object"),
+        ))
     }
 
     /// A DELETED event uses the converted forms of the previous state, so that state is converted first.

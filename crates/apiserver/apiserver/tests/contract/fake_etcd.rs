@@ -33,6 +33,7 @@ struct State {
     log: Vec<Event>,
     faults: Faults,
     leases: i64,
+    watch_streams: usize,
 }
 
 /// Errors to inject.
@@ -44,6 +45,10 @@ pub(crate) struct Faults {
     pub(crate) cut_watches: bool,
     /// While set, each read waits for a moment.
     pub(crate) slow_reads: bool,
+    /// Events have no previous value, as when a compaction overtakes a watch.
+    pub(crate) lose_previous_values: bool,
+    /// A progress request is answered even before a watch exists, as by etcd 3.5.1.
+    pub(crate) early_progress: bool,
 }
 
 type Rows = BTreeMap<Bytes, KeyValue>;
@@ -108,6 +113,10 @@ impl FakeEtcd {
         let rows = self.state.lock().unwrap().rows(revision);
         let below = rows.into_iter().filter(|(key, _)| key.starts_with(prefix.as_bytes()));
         below.map(|(_, row)| String::from_utf8_lossy(&row.value).into_owned()).collect()
+    }
+
+    pub(crate) fn count_watch_streams(&self) -> usize {
+        self.state.lock().unwrap().watch_streams
     }
 
     pub(crate) fn compacted(&self) -> i64 {
@@ -309,6 +318,7 @@ impl Watch for FakeEtcd {
         if self.state.lock().unwrap().faults.cut_watches {
             return Err(Status::unavailable("etcdserver: no leader"));
         }
+        self.state.lock().unwrap().watch_streams += 1;
         let (answers, outgoing) = mpsc::channel(16);
         tokio::spawn(self.clone().follow(request.into_inner(), answers));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
@@ -347,8 +357,12 @@ impl FakeEtcd {
                 },
                 _ = changed.changed() => {}
             }
+            if progress && self.state.lock().unwrap().faults.early_progress {
+                let early = pb::WatchResponse { header: self.header(), watch_id: -1, ..Default::default() };
+                let _ = answers.send(Ok(early)).await;
+            }
             let Some(create) = &from else { continue };
-            let (events, header, cut) = {
+            let (mut events, header, cut) = {
                 let state = self.state.lock().unwrap();
                 let inside = |event: &&Event| {
                     let kv = event.kv.as_ref().unwrap();
@@ -361,6 +375,9 @@ impl FakeEtcd {
                 let header = Some(pb::ResponseHeader { revision: state.revision, ..Default::default() });
                 (events, header, state.faults.cut_watches)
             };
+            if self.state.lock().unwrap().faults.lose_previous_values {
+                events.iter_mut().for_each(|event| event.prev_kv = None);
+            }
             if cut {
                 let _ = answers.send(Err(Status::unavailable("etcdserver: no leader"))).await;
                 return;

@@ -20,6 +20,7 @@ mod overrides;
 mod pods;
 mod policies;
 mod reads;
+mod replay;
 mod routes;
 mod slow;
 mod storage_versions;

@@ -17,8 +17,9 @@ use tracing::warn;
 
 use crate::etcd::{ReadError, Storage};
 use crate::feed::{Feed, Interrupted, Reader};
+use crate::replay::{Batch, Replay};
 use crate::store_revision::StoreRevision;
-use crate::watch_cache::{WatchCache, expiry};
+use crate::watch_cache::{CacheEvent, Cursor, TooOld, WatchCache, expiry};
 use crate::{Cacher, OpenError, StoreClients, compaction};
 
 /// Between attempts to copy objects while a store does not answer.
@@ -28,6 +29,7 @@ pub struct Store {
     storage: Storage,
     pub feed: Arc<Feed>,
     revision: StoreRevision,
+    replay: Arc<Replay>,
     /// Whether authentication, authorization or admission may depend on its objects.
     affects_requests: bool,
 }
@@ -44,6 +46,30 @@ impl Store {
     /// The store's current revision, by a linearizable read that several callers may share.
     pub async fn revision(&self) -> Result<i64, Status> {
         Ok(self.revision.read().await?)
+    }
+
+    /// Reads the next events from the store's history, for a cursor whose `read` has failed with `position`, and moves
+    /// the cursor past them. An empty result means only that the cursor has moved. Cancel safe.
+    #[doc(hidden)]
+    pub async fn replay(
+        &self,
+        stored: &Arc<Resource>,
+        cursor: &mut Cursor,
+        position: TooOld,
+    ) -> Result<Vec<Arc<CacheEvent>>, TooOld> {
+        if cursor.has_missed_reset() {
+            return Err(position);
+        }
+        if position.wanted >= position.oldest {
+            cursor.seek(position.wanted);
+            return Ok(Vec::new());
+        }
+
+        // A watch whose selector matches nothing would otherwise go through all segments without a pause.
+        tokio::task::yield_now().await;
+        let Batch { events, through } = self.replay.read(stored, position).await.ok_or(position)?;
+        cursor.seek(through);
+        Ok(events)
     }
 }
 
@@ -95,7 +121,8 @@ pub(super) async fn start(
             });
             feed.subscribe().wait_for(|revision| *revision > 0).await.map_err(|_| OpenError::Stopped)?;
             let revision = StoreRevision::start(storage.clone(), tasks, shutdown.clone());
-            stores.push(Store { storage, feed, revision, affects_requests });
+            let replay = Replay::start(storage.clone(), feed.clone(), tasks, shutdown);
+            stores.push(Store { storage, feed, revision, replay, affects_requests });
         }
         Ok::<_, OpenError>(stores)
     };

@@ -100,6 +100,15 @@ impl Storage {
         Ok(())
     }
 
+    /// The revision at which the objects of `resource` began to be copied to this store, if they were.
+    pub(crate) async fn copied_at(&self, resource: &Resource) -> Result<Option<i64>, ReadError> {
+        self.modified_at(&self.copy_key("begun", resource)).await
+    }
+
+    fn copy_key(&self, mark: &str, resource: &Resource) -> String {
+        format!("{}/copies/{mark}/{}", self.prefix, resource.storage_prefix)
+    }
+
     /// Returns `false` if this store has had objects of the resource before.
     async fn receive(
         &self,
@@ -110,8 +119,7 @@ impl Storage {
         let deadline = || Instant::now() + CALL_TIMEOUT;
         // `begun` stays, so that deleted objects do not return. Each copy needs `running`, so that a slow server
         // copies nothing after another one has finished and serves.
-        let [begun, running] = ["begun", "running"]
-            .map(|mark| format!("{}/copies/{mark}/{}", self.prefix, resource.storage_prefix));
+        let [begun, running] = ["begun", "running"].map(|mark| self.copy_key(mark, resource));
         let begin = [
             ExtraOp::Empty { prefix: self.resource_prefix(resource) },
             ExtraOp::Create { key: begun, value: Bytes::from_static(b"1") },

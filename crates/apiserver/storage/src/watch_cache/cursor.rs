@@ -14,6 +14,8 @@ pub struct Cursor {
     next: u64,
     /// Only later revisions are delivered, for a watch that starts in the future.
     after: i64,
+    /// `next` has yet to be found from `after`.
+    is_seeking: bool,
     pub(super) changed: watch::Receiver<u64>,
     follower: Option<Follower>,
     scope: Option<(Scope, Arc<Unread>)>,
@@ -22,7 +24,7 @@ pub struct Cursor {
 impl Cursor {
     pub(super) fn new(kind: &Arc<KindCache>, next: u64, after: i64) -> Cursor {
         let changed = kind.wakes.subscribe();
-        Cursor { kind: kind.clone(), next, after, changed, follower: None, scope: None }
+        Cursor { kind: kind.clone(), next, after, is_seeking: false, changed, follower: None, scope: None }
     }
 
     /// The next events, about `events_max` at most; events of one revision stay together. Empty if there is nothing
@@ -30,6 +32,11 @@ impl Cursor {
     pub fn read(&mut self, events_max: usize) -> Result<Vec<Arc<CacheEvent>>, TooOld> {
         self.changed.mark_unchanged();
         let state = self.kind.state.read();
+        if self.is_seeking && self.next >= state.reset_at {
+            self.next = state.find_after(self.after)?;
+            self.is_seeking = false;
+            self.keep_unread();
+        }
         if let Some((_, unread)) = &self.scope {
             self.next = self.next.max(unread.take().min(state.next()));
         }
@@ -56,6 +63,16 @@ impl Cursor {
         drop(state);
         self.note_progress();
         Ok(events)
+    }
+
+    /// Continues after `revision`, because the watcher has got the events up to it from the store.
+    pub(crate) fn seek(&mut self, revision: i64) {
+        (self.after, self.is_seeking) = (revision, true);
+    }
+
+    /// Whether the state was replaced while the watch ran. The events that it has got may then be incomplete.
+    pub(crate) fn has_missed_reset(&self) -> bool {
+        self.next < self.kind.state.read().reset_at
     }
 
     fn keep_unread(&self) {
