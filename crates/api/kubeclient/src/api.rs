@@ -12,6 +12,7 @@ use apimachinery::views::metav1::DeleteOptionsMut;
 use bytes::Bytes;
 use http::Method;
 use serde_json::json;
+use texts::go_json;
 
 use crate::body::json_text;
 use crate::client::{Call, Client, JSON};
@@ -213,9 +214,18 @@ impl Api {
 
     pub async fn update_subresource(&self, subresource: &str, object: &Value) -> Result<Value, Error> {
         let api = self.of(object);
-        let call =
-            api.call(Method::PUT, Some(meta::of(object).name()), subresource, &[], json_body(object))?;
-        self.client.json(call).await
+        let put = |body| api.call(Method::PUT, Some(meta::of(object).name()), subresource, &[], body);
+        match self.client.json(put(json_body(object))?).await {
+            // kube-apiserver compares immutable embedded JSON by its bytes, and 0.3.0 has sent it without escapes.
+            Err(error) if error.status().is_some_and(|status| status.code == 422) => {
+                let unescaped = Some((JSON, json_text(object)));
+                if unescaped == json_body(object) {
+                    return Err(error);
+                }
+                self.client.json(put(unescaped)?).await.map_err(|_| error)
+            }
+            result => result,
+        }
     }
 
     /// POST to a subresource: `binding`, `eviction`, `token`. The answer may be a Status.
@@ -393,7 +403,11 @@ impl DeleteOptions {
 }
 
 fn json_body(object: &Value) -> Option<(&'static str, Bytes)> {
-    Some(("application/json", json_text(object)))
+    let (text, object) = (json_text(object), meta::of(object));
+    if go_json::has_raw_extension(object.api_version(), object.kind()) {
+        return Some((JSON, go_json::escape(&text).into_owned().into()));
+    }
+    Some((JSON, text))
 }
 
 fn push_segment(path: &mut String, segment: &str, what: &str) -> Result<(), Error> {

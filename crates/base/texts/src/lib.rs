@@ -10,6 +10,7 @@
 
 mod families;
 mod form;
+pub mod go_json;
 mod handover;
 mod text;
 

@@ -31,7 +31,9 @@ pub fn stored_size_bytes(text: &[u8]) -> usize {
 fn as_protobuf(text: &[u8]) -> Option<Vec<u8>> {
     let (value, _) = json::decode(text).ok()?;
     let object = meta::of(&value);
-    kinds::find_kind(object.group(), object.version(), object.kind())
+    let resource = kinds::find_kind(object.group(), object.version(), object.kind())
         .filter(|resource| resource.has_protobuf())?;
-    protobuf::encode_object(&value).ok()
+    // Encoding the text instead of the tree keeps the escapes of embedded JSON.
+    let message = protobuf::encode_text(resource.type_name, text).ok()?;
+    Some(protobuf::encode_envelope(object.api_version(), object.kind(), &message))
 }

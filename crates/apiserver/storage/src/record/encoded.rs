@@ -1,15 +1,16 @@
 //! The stored text of an object, with the positions of its parts.
 //!
 //! `kind`, `apiVersion` and `metadata` come first. `metadata` has no `resourceVersion`, which the store keeps as the
-//! revision.
+//! revision. After the metadata, kinds with embedded JSON have Go's escapes.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 
 use apimachinery::status::Status;
-use apimachinery::{Value, json, kinds};
+use apimachinery::{Value, json, kinds, meta};
 use apirequest::response::write_json;
 use bytes::Bytes;
+use texts::go_json;
 
 #[derive(Debug, Clone)]
 pub struct Encoded {
@@ -80,6 +81,10 @@ impl Encoded {
             write_json(&mut out, field);
         }
         out.push(b'}');
+        if go_json::has_raw_extension(meta::of(value).api_version(), meta::of(value).kind()) {
+            let rest = out.split_off(layout.metadata.1 as usize);
+            out.extend_from_slice(&go_json::escape(&rest));
+        }
         Encoded { text: Bytes::from(out), layout }
     }
 
@@ -130,7 +135,10 @@ impl Layout {
         }
         let is_whole = members.end() == Some(text.len()) && layout.metadata.1 > 0;
         let is_current = kind.is_empty() || kinds::is_current(api_version, kind);
-        (is_whole && is_current).then_some(layout)
+        let rest = &text[layout.metadata.1 as usize..];
+        let is_escaped =
+            !go_json::has_raw_extension(api_version, kind) || go_json::escape(rest).len() == rest.len();
+        (is_whole && is_current && is_escaped).then_some(layout)
     }
 
     /// Equal for objects that are likely to be similar: those of a kind and a namespace with one `generateName`.
