@@ -3,6 +3,7 @@
 //! Invariant: a consistent read includes everything that any member acknowledged before it began.
 //! Not here: the cached state (watch_cache.rs), calls to the store (etcd.rs).
 
+mod continue_token;
 mod read;
 mod settle;
 mod stores;

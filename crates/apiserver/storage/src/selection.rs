@@ -150,6 +150,14 @@ impl Selection {
         }
     }
 
+    /// The namespace to which the path or, as upstream, the field selector limits a list. Empty if there is none.
+    pub(crate) fn listed_namespace<'a>(&'a self, resource: &Resource, namespace: &'a str) -> &'a str {
+        match namespace {
+            "" if resource.namespaced => self.fields.exact("metadata.namespace").unwrap_or_default(),
+            namespace => namespace,
+        }
+    }
+
     /// The node, if the cache can find its objects without reading the others.
     #[doc(hidden)]
     pub fn indexed_node(&self, resource: &Resource) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! Get and list: media types, consistency, pages.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::{names, start, start_on, version};
 use crate::fake_etcd::FakeEtcd;
@@ -92,6 +92,66 @@ async fn a_token_of_a_forgotten_revision_expires_with_one_that_goes_on() {
     let next = expired.json()["metadata"]["continue"].as_str().unwrap().to_owned();
     assert_eq!(names(&server.get(&format!("{MAPS}?limit=1&continue={next}")).await.json()), ["b"]);
     assert_eq!(server.get(&format!("{MAPS}?continue=junk!")).await.code, 400);
+}
+
+#[tokio::test]
+async fn tokens_of_kube_apiserver_and_of_earlier_releases_continue_at_the_same_object() {
+    let server = start().await;
+    for name in ["a", "b", "c", "x"] {
+        server.config_map(name, json!({"mine": ""})).await;
+    }
+    // The first start is the one that this server writes.
+    for (path, starts) in [
+        (format!("{MAPS}?"), &["b\0", "/b\0", "default/b\0"][..]),
+        (
+            "/api/v1/configmaps?fieldSelector=metadata.namespace%3Ddefault&".to_owned(),
+            &["default/b\0", "/default/b\0", "/b\0"][..],
+        ),
+        ("/api/v1/configmaps?".to_owned(), &["default/b\0", "/default/b\0"][..]),
+    ] {
+        let list = async |query: String| server.get(&format!("{path}labelSelector=mine&{query}")).await;
+        let resume = async |token: Value| list(format!("continue={}", base64_url(&token.to_string()))).await;
+        let first = list("limit=2".to_owned()).await.json();
+        let (v, rv) = ("meta.k8s.io/v1", version(&first));
+        let mark = if starts[0].contains('/') { "" } else { r#","relative":1e999"# };
+        let own = format!(r#"{{"v":"{v}","rv":{rv},"start":{}{mark}}}"#, json!(starts[0]));
+        assert_eq!(first["metadata"]["continue"], base64_url(&own), "{path}");
+
+        for start in starts {
+            let page = resume(json!({"v": v, "rv": rv, "start": start})).await.json();
+            assert_eq!(names(&page), ["c", "x"], "{path} {start:?}");
+        }
+        for junk in [
+            json!("text"),
+            json!({"v": "v9", "rv": rv, "start": "a"}),
+            json!({"v": v, "start": "a"}),
+            json!({"v": v, "rv": rv}),
+            json!({"v": v, "rv": rv, "start": "../kube-system/a"}),
+        ] {
+            assert_eq!(resume(junk.clone()).await.code, 400, "{junk}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_data_of_a_controller_revision_has_the_escapes_of_go() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    const ESCAPED: &str = r#"{"run":"a \u0026\u0026 b \u003cc \u003ed \u2028\u2029"}"#;
+    let revision = |name: &str| {
+        json!({"kind": "ControllerRevision", "apiVersion": "apps/v1", "metadata": {"name": name, "namespace": "default"},
+               "data": {"run": "a && b <c >d \u{2028}\u{2029}"}, "revision": 1})
+    };
+    for stores_protobuf in [false, true] {
+        let config = apiserver::Config { stores_protobuf, ..Default::default() };
+        let server = crate::client::start_with(FakeEtcd::new(), config).await;
+        server.etcd.put("/registry/controllerrevisions/default/old", &revision("old").to_string());
+        assert_eq!(server.post(REVISIONS, &revision("new")).await.code, 201);
+        assert!(server.etcd.value("/registry/controllerrevisions/default/new").unwrap().0.contains(ESCAPED));
+        for accept in ["application/json", "application/vnd.kubernetes.protobuf"] {
+            let list = server.send("GET", REVISIONS, &[("accept", accept)], "").await;
+            assert_eq!(String::from_utf8_lossy(&list.bytes).matches(ESCAPED).count(), 2, "{accept}");
+        }
+    }
 }
 
 fn base64_url(text: &str) -> String {

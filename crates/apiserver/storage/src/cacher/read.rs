@@ -1,20 +1,18 @@
 //! Get and list: selects the state to read, and returns one page of it.
 //!
-//! Continue tokens are upstream's: base64 of `{"v":"meta.k8s.io/v1","rv":N,"start":"…"}`; with rv -1 the list continues
-//! at the current revision.
+//! Not here: the format of continue tokens (continue_token.rs).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::Value;
 use apimachinery::kinds::Resource;
 use apimachinery::status::Status;
-use apimachinery::{Value, json};
 use apirequest::options::{Freshness, ListOptions};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::continue_token;
 use crate::conversion::{self, unprepared, view, view_record};
 use crate::etcd::{self, ReadError, Stored};
 use crate::object::Object;
@@ -27,7 +25,8 @@ use crate::{Cacher, group_resource, item};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// If the feed is further behind, a single object is read from the store.
 const LAG_MAX: Duration = Duration::from_millis(20);
-const TOKEN_VERSION: &str = "meta.k8s.io/v1";
+/// A namespace with less than this part of a resource's objects is read from the store alone, for each page.
+const SMALL_NAMESPACE_DIVISOR: usize = 16;
 const EXPIRED_TOKEN: &str = "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
 /// The metadata of a list.
@@ -165,7 +164,7 @@ impl Cacher {
             return Ok(self.cache.snapshot(&kind));
         }
         // The feed is behind, so the state is read from the store.
-        self.snapshot_from_store(stored, 0).await.map_err(Status::from)
+        self.snapshot_from_store(stored, "", 0).await.map_err(Status::from)
     }
 
     /// Objects of a namespace ("" = all) in the version of `resource`, and the list's metadata.
@@ -184,18 +183,21 @@ impl Cacher {
 
         let mut start = None;
         let snapshot = if options.continue_token.is_empty() {
-            self.snapshot_for(stored, options.freshness, deadline).await?
+            self.snapshot_for(stored, namespace, options.freshness, deadline).await?
         } else {
-            let (revision, key) = decode_token(&options.continue_token)?;
-            let snapshot = match revision {
-                None => self.consistent(stored, deadline).await?,
-                Some(revision) => {
-                    self.exact(stored, revision, deadline).await.map_err(|status| match status.code {
-                        410 => expired_token(&key),
-                        _ => status,
-                    })?
-                }
-            };
+            // After the first page, kube-apiserver's token is also relative to a namespace in the field selector.
+            let listed = selection.listed_namespace(resource, namespace);
+            let (revision, key) = continue_token::decode(&options.continue_token, listed)?;
+            let snapshot =
+                match revision {
+                    None => self.consistent(stored, deadline).await?,
+                    Some(revision) => self.exact(stored, namespace, revision, deadline).await.map_err(
+                        |status| match status.code {
+                            410 => expired_token(namespace, &key),
+                            _ => status,
+                        },
+                    )?,
+                };
             start = Some(key);
             snapshot
         };
@@ -211,6 +213,7 @@ impl Cacher {
     async fn snapshot_for(
         &self,
         stored: &Resource,
+        namespace: &str,
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Snapshot, Status> {
@@ -221,42 +224,77 @@ impl Cacher {
                 self.catch_up(stored, revision, deadline).await?;
                 Ok(self.cache.snapshot(&*self.kind(stored)?))
             }
-            Freshness::Exact(revision) => self.exact(stored, revision, deadline).await,
+            Freshness::Exact(revision) => self.exact(stored, namespace, revision, deadline).await,
         }
     }
 
-    /// The state at one revision: from the history if possible, otherwise from the store.
-    async fn exact(&self, stored: &Resource, revision: i64, deadline: Instant) -> Result<Snapshot, Status> {
+    /// The state at one revision: from the history if possible, otherwise from the store. It may lack the objects
+    /// outside of `namespace`.
+    async fn exact(
+        &self,
+        stored: &Resource,
+        namespace: &str,
+        revision: i64,
+        deadline: Instant,
+    ) -> Result<Snapshot, Status> {
         self.catch_up(stored, revision, deadline).await?;
+        let kind = self.kind(stored)?;
         // As upstream, a revision expires with the store's compaction, however few changes the history has had since.
-        if !self.storage.has_compacted(stored, revision)
-            && let Ok(snapshot) = self.cache.snapshot_at(&*self.kind(stored)?, revision)
-        {
+        let cached = || match self.storage.has_compacted(stored, revision) {
+            true => None,
+            false => self.cache.snapshot_at(&kind, revision).ok(),
+        };
+        if let Some(snapshot) = cached() {
             return Ok(snapshot);
         }
-        let snapshot = self.snapshot_from_store(stored, revision).await.map_err(|error| match error {
-            ReadError::Compacted => Status::expired(format!(
-                "The provided resource version is too old: {revision}, it has been compacted"
-            )),
-            other => other.into(),
-        })?;
-        self.kind(stored)?.pin(&snapshot);
+        // Concurrent lists at one revision share the state that the first of them reads.
+        let _turn = kind.reading_past.lock().await;
+        if let Some(snapshot) = cached() {
+            return Ok(snapshot);
+        }
+
+        let current = self.cache.snapshot(&kind);
+        let is_small =
+            current.records(namespace, None).nth(current.objects.len() / SMALL_NAMESPACE_DIVISOR).is_none();
+        let part = if is_small { namespace } else { "" };
+        let snapshot =
+            self.snapshot_from_store(stored, part, revision).await.map_err(|error| match error {
+                ReadError::Compacted => Status::expired(format!(
+                    "The provided resource version is too old: {revision}, it has been compacted"
+                )),
+                other => other.into(),
+            })?;
+        if part.is_empty() {
+            kind.pin(&snapshot);
+        }
         Ok(snapshot)
     }
 
-    async fn snapshot_from_store(&self, stored: &Resource, revision: i64) -> Result<Snapshot, ReadError> {
+    /// Holds one page of stored values at a time. Objects that have not changed since are shared with the cache.
+    async fn snapshot_from_store(
+        &self,
+        stored: &Resource,
+        namespace: &str,
+        mut revision: i64,
+    ) -> Result<Snapshot, ReadError> {
         let prefix = self.storage.resource_prefix(stored);
-        let all = self.storage.list(&prefix, revision).await?;
-        let mut objects = Objects::new();
-        for (key, found) in all.rows {
-            let Some(item) =
-                key.strip_prefix(prefix.as_bytes()).and_then(|item| std::str::from_utf8(item).ok())
-            else {
-                continue;
-            };
-            objects.insert(Arc::from(item), self.adopt_record(stored, item, &found)?);
+        let range = self.storage.key(stored, &item(namespace, ""));
+        let (mut objects, mut start) = (Objects::new(), None);
+        loop {
+            let page = self.storage.page(&range, start, revision).await?;
+            (start, revision) = (page.next_key(), page.revision);
+            for (key, found) in page.rows {
+                let Some(item) =
+                    key.strip_prefix(prefix.as_bytes()).and_then(|item| std::str::from_utf8(item).ok())
+                else {
+                    continue;
+                };
+                objects.insert(Arc::from(item), self.adopt_record(stored, item, &found)?);
+            }
+            if start.is_none() {
+                return Ok(Snapshot { objects, revision });
+            }
         }
-        Ok(Snapshot { objects, revision: all.revision })
     }
 }
 
@@ -288,7 +326,8 @@ fn page(
             continue;
         }
         if is_full {
-            list_meta.continue_token = encode_token(Some(snapshot.revision), &format!("{last}\0"));
+            list_meta.continue_token =
+                continue_token::encode(Some(snapshot.revision), namespace, &format!("{last}\0"));
             if selection.selects_all() {
                 list_meta.remaining = i64::try_from(scan.count() + 1).ok();
             }
@@ -300,57 +339,9 @@ fn page(
     (items, list_meta)
 }
 
-fn encode_token(revision: Option<i64>, start: &str) -> String {
-    let token = serde_json::json!({"v": TOKEN_VERSION, "rv": revision.unwrap_or(-1), "start": start});
-    URL_SAFE_NO_PAD.encode(token.to_string())
-}
-
-/// Parses the revision (`None`: the current one) and the first key.
-fn decode_token(token: &str) -> Result<(Option<i64>, String), Status> {
-    let invalid =
-        |why: &str| Status::bad_request(format!("invalid continue token: continue key is not valid: {why}"));
-    let text =
-        URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|error| invalid(&error.to_string()))?;
-    let token: Value = json::decode(&text).map_err(|error| invalid(&error.to_string()))?.0;
-    if token.get("v").and_then(Value::as_str) != Some(TOKEN_VERSION) {
-        return Err(invalid("server does not recognize this encoded version "));
-    }
-    let revision = token.get("rv").and_then(Value::as_i64).unwrap_or(0);
-    let start = token.get("start").and_then(Value::as_str).unwrap_or_default();
-    if revision == 0 {
-        return Err(invalid("incorrect encoded start resourceVersion (version meta.k8s.io/v1)"));
-    }
-    if start.is_empty() {
-        return Err(invalid("encoded start key empty (version meta.k8s.io/v1)"));
-    }
-    Ok(((revision > 0).then_some(revision), start.to_owned()))
-}
-
 /// An error 410 with a token that continues at the current revision.
-fn expired_token(start: &str) -> Status {
+fn expired_token(namespace: &str, start: &str) -> Status {
     let mut status = Status::expired(EXPIRED_TOKEN);
-    status.continue_token = Some(encode_token(None, start).into_boxed_str());
+    status.continue_token = Some(continue_token::encode(None, namespace, start).into_boxed_str());
     status
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_continue_token_survives_its_round_trip_and_junk_is_refused() {
-        let token = encode_token(Some(42), "default/a\0");
-        assert_eq!(decode_token(&token).unwrap(), (Some(42), "default/a\0".to_owned()));
-        assert_eq!(decode_token(&encode_token(None, "a\0")).unwrap(), (None, "a\0".to_owned()));
-        let junk = [
-            "%%%".to_owned(),
-            URL_SAFE_NO_PAD.encode("not json"),
-            URL_SAFE_NO_PAD.encode(r#"{"v":"v9","rv":1,"start":"a"}"#),
-            URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","start":"a"}"#),
-            URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":1}"#),
-        ];
-        for token in junk {
-            assert_eq!(decode_token(&token).unwrap_err().code, 400, "{token}");
-        }
-    }
 }
