@@ -14,7 +14,8 @@ use apimachinery::{Value, meta};
 use bytes::Bytes;
 use serde_json::json;
 use storage::etcd::{ExtraOp, NESTED_OPERATIONS_MAX, Storage, Stored};
-use storage::{Cacher, group_kind};
+use storage::resources::SERVICES;
+use storage::{Cacher, group_kind, item};
 
 use super::holdings::{Holdings, Taken, bands, held_ports, named_ports};
 use crate::Write;
@@ -59,7 +60,12 @@ impl NodePorts<'_> {
                 added.contains(number) && (old.is_none() || claim.value != claims.owner)
             };
             let known = claimed.len();
-            claimed.extend(claims.found.iter().filter(is_taken).map(|(number, _)| *number));
+            let contested: Vec<_> = claims.found.iter().filter(is_taken).collect();
+            for (number, claim) in contested {
+                if is_in_use(cacher, *number, claim).await {
+                    claimed.insert(*number);
+                }
+            }
             if claimed.len() == known {
                 break (ports, health_check, claims.operations(&added, &removed));
             }
@@ -70,6 +76,17 @@ impl NodePorts<'_> {
         spec.ports().items().zip(ports).for_each(|(mut port, number)| port.node_port().set(number));
         Ok(extra)
     }
+}
+
+/// Whether the owner of a claim may still have the port. kube-apiserver leaves the claims of the Services that it
+/// changes or deletes.
+async fn is_in_use(cacher: &Cacher, number: i64, claim: &Stored) -> bool {
+    let owner: Value = serde_json::from_slice(&claim.value).unwrap_or_default();
+    let Some((namespace, name)) = owner["namespace"].as_str().zip(owner["name"].as_str()) else {
+        return true;
+    };
+    let Ok((service, _)) = cacher.fetch(SERVICES.v1(), &item(namespace, name)).await else { return true };
+    service.is_some_and(|service| named_ports(Service::of(service.value()).spec()).contains(&number))
 }
 
 /// Releases all ports of a Service in the transaction that deletes it.
@@ -243,8 +260,13 @@ impl Claims {
 
     fn operations(self, added: &BTreeSet<i64>, removed: &BTreeSet<i64>) -> Vec<ExtraOp> {
         let key = |number: &i64| format!("{}{number}", self.prefix);
-        let added = added.iter().filter(|number| !self.found.contains_key(number));
-        let creates = added.map(|number| ExtraOp::Create { key: key(number), value: self.owner.clone() });
+        let creates = added.iter().map(|number| {
+            let (key, value) = (key(number), self.owner.clone());
+            match self.found.get(number) {
+                Some(abandoned) => ExtraOp::Replace { key, expected: abandoned.revision, value },
+                None => ExtraOp::Create { key, value },
+            }
+        });
         let deletes = removed.iter().filter_map(|number| {
             let claim = self.found.get(number).filter(|claim| claim.value == self.owner)?;
             Some(ExtraOp::Delete { key: key(number), expected: claim.revision })
