@@ -133,7 +133,7 @@ def storm(programs: Programs, asked: argparse.Namespace) -> list[str]:
             time.sleep(0.1)
 
         seconds = []
-        for load, figures in ((leader, 1), (nodes, 3)):
+        for load, figures in ((leader, 1), (nodes, 4)):
             load.kill()
             assert load.stdout
             seconds += [*load.stdout.read().split(), *["never"] * figures][:figures]
@@ -187,7 +187,7 @@ def main() -> None:
         parser.add_argument(name, type=lambda text: Path(text).absolute())
     parser.add_argument("--nodes", type=int, default=1000)
     parser.add_argument("--pods", type=int, default=10_000)
-    parser.add_argument("--mode", choices=["loads", "unrelated", "watches", "storm"], default="loads")
+    parser.add_argument("--mode", choices=["loads", "unrelated", "watches", "storm", "cold-storm"], default="loads")
     parser.add_argument("--key", choices=ALGORITHMS, default="rsa", help="of the API server's certificate")
     parser.add_argument("--only-ours", action="store_true")
     parser.add_argument("--svg", type=Path, help="with --mode watches: draws the cost against the watches")
@@ -201,11 +201,11 @@ def main() -> None:
         ours.api_server.symlink_to(asked.binnacle)
         systems = {"ours": ours} | ({} if asked.only_ours else {"theirs": Programs(asked.etcd, asked.kube_apiserver)})
 
-        if asked.mode == "storm":
+        if asked.mode.endswith("storm"):
             print(
-                "| s until | the leader renews | all nodes renew | all nodes watch | all informers watch | MiB at rest | at most |"
+                "| s until | the leader renews | all nodes renew | all nodes watch | all informers watch | relists | MiB at rest | at most |"
             )
-            print("|---|---:|---:|---:|---:|---:|---:|")
+            print("|---|---:|---:|---:|---:|---:|---:|---:|")
             for name, programs in systems.items():
                 print("|", " | ".join([name, *storm(programs, asked)]), "|", flush=True)
             return

@@ -1,7 +1,7 @@
 // What real clients do to an API server: client-go, protobuf, HTTP/2, and for each node an identity, a connection and
 // watches. A user's token is its name.
 //
-// Usage: load URL PID,PID NODES PODS [leader | storm | unrelated | watches]. It prints a line for each phase: name, operations,
+// Usage: load URL PID,PID NODES PODS [leader | storm | cold-storm | unrelated | watches]. It prints a line for each phase: name, operations,
 // seconds, and the servers' CPU seconds and MiB.
 package main
 
@@ -210,8 +210,8 @@ func main() {
 	case "leader":
 		lead()
 		return
-	case "storm":
-		storm(admin, nodes, pods)
+	case "storm", "cold-storm":
+		storm(admin, nodes, pods, os.Args[5] == "cold-storm")
 		return
 	case "unrelated", "watches":
 		unrelated(admin, os.Args[5] == "watches")

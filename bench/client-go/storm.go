@@ -24,17 +24,20 @@ const informers = 20
 type comeback struct {
 	killed atomic.Pointer[time.Time]
 	left   sync.WaitGroup
-	last   atomic.Int64
+	lock   sync.Mutex
+	last   time.Duration
 }
 
-// expect returns a function that a client calls after each success, with the time at which it has asked.
-func (c *comeback) expect() func(time.Time) {
+// expect returns a function that a client calls after each success, with the times of request and response.
+func (c *comeback) expect() func(asked, answered time.Time) {
 	c.left.Add(1)
 	var once sync.Once
-	return func(asked time.Time) {
+	return func(asked, answered time.Time) {
 		if killed := c.killed.Load(); killed != nil && asked.After(*killed) {
 			once.Do(func() {
-				c.last.Store(int64(time.Since(*killed)))
+				c.lock.Lock()
+				defer c.lock.Unlock()
+				c.last = max(c.last, answered.Sub(*killed))
 				c.left.Done()
 			})
 		}
@@ -46,10 +49,9 @@ func pause() {
 	time.Sleep(800*time.Millisecond + rand.N(800*time.Millisecond))
 }
 
-// reflect does what a reflector with WatchList does, without decoding the objects.
-func reflect(c client, resource, selector string, started *sync.WaitGroup, back func(time.Time)) {
-	var once sync.Once
-	for ; ; pause() {
+// relistAlways starts over after each failure, as a new reflector with WatchList does, without decoding the objects.
+func relistAlways(c client, resource, selector string, started *sync.WaitGroup, back func(asked, answered time.Time)) {
+	for synced := false; ; pause() {
 		asked := time.Now()
 		request := c.RESTClient().Get().Resource(resource).Param("watch", "true").Param("fieldSelector", selector).
 			Param("sendInitialEvents", "true").Param("resourceVersionMatch", "NotOlderThan").
@@ -60,8 +62,13 @@ func reflect(c client, resource, selector string, started *sync.WaitGroup, back 
 		}
 
 		if reaches(stream, []byte(meta.InitialEventsAnnotationKey)) {
-			once.Do(started.Done)
-			back(asked)
+			if synced {
+				relists.Add(1)
+			} else {
+				synced = true
+				started.Done()
+			}
+			back(asked, time.Now())
 			_, _ = io.CopyBuffer(struct{ io.Writer }{io.Discard}, stream, make([]byte, 1024))
 		}
 		stream.Close()
@@ -83,7 +90,7 @@ func reaches(stream io.Reader, mark []byte) bool {
 }
 
 // renew keeps a Lease as a kubelet or a leader does.
-func renew(leases coordinationclient.LeaseInterface, name string, period time.Duration, back func(time.Time)) {
+func renew(leases coordinationclient.LeaseInterface, name string, period time.Duration, back func(asked, answered time.Time)) {
 	var lease *coordination.Lease
 	for wait := rand.N(period); ; {
 		time.Sleep(wait)
@@ -104,7 +111,7 @@ func renew(leases coordinationclient.LeaseInterface, name string, period time.Du
 			continue
 		}
 		wait = period
-		back(asked)
+		back(asked, time.Now())
 	}
 }
 
@@ -117,7 +124,12 @@ func lead() {
 	report(&leader)
 }
 
-func storm(admin client, nodes, pods int) {
+func storm(admin client, nodes, pods int, cold bool) {
+	reflect := runReflector
+	if cold {
+		reflect = relistAlways
+	}
+
 	kubelets := make([]client, nodes)
 	parallel(nodes, 8, func(i int) {
 		name := meta.ObjectMeta{Name: nodeName(i)}
@@ -142,6 +154,7 @@ func storm(admin client, nodes, pods int) {
 	}
 	started.Wait()
 	report(&leases, &ofNodes, &ofPods)
+	fmt.Println(relists.Load())
 }
 
 // report prints "rest". The caller then kills the servers, sends a line, and starts them again.
@@ -149,12 +162,13 @@ func report(all ...*comeback) {
 	fmt.Println("rest")
 	must(os.Stdin.Read(make([]byte, 1)))
 	killed := time.Now()
+	relists.Store(0)
 
 	for _, each := range all {
 		each.killed.Store(&killed)
 	}
 	for _, each := range all {
 		each.left.Wait()
-		fmt.Printf("%.1f\n", time.Duration(each.last.Load()).Seconds())
+		fmt.Printf("%.1f\n", each.last.Seconds())
 	}
 }
