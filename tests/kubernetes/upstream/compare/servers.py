@@ -95,7 +95,7 @@ class Server:
     """One connection to a throwaway API server, whose certificate is not checked."""
 
     def __init__(self, port: int) -> None:
-        context = ssl.create_default_context()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         self.port = port
         self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=70)
