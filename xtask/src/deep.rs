@@ -159,6 +159,23 @@ const SUITES: &[Suite] = &[
                    tests/clients/runbooks/runbooks.py target/debug/binnacle --etcd target/clients/etcd",
     },
     Suite {
+        name: "connections",
+        about: "silent, idle and vanished clients are treated as by etcd and kube-apiserver",
+        script: "target/clients/bin/python-clients -B tests/clients/connections/compare.py target/debug/binnacle --slow",
+    },
+    Suite {
+        name: "balancers",
+        about: "Go, Java and Python clients behind HAProxy and nginx, through a rolling restart and an idle period",
+        script: "target/clients/bin/python-clients -B tests/clients/connections/balancers.py target/debug/binnacle",
+    },
+    Suite {
+        name: "guides",
+        about: "the operator guides and the testing recipes run as written, and print what they show",
+        script: r#"for tools in venv/bin actionlint/bin kubernetes/bin etcd; do PATH=$PWD/target/clients/$tools:$PATH; done
+                   tests/clients/operator_guides.py target/debug/binnacle
+                   tests/clients/recipes.py target/debug/binnacle target/clients/recipes"#,
+    },
+    Suite {
         name: "certificates",
         about: "certificates that 0.3.0 left unusable are repaired",
         script: r#"old=$(tests/releases/build.sh 04d85aa7)

@@ -45,7 +45,11 @@ def observe_server_names(rig: Rig, server: Server) -> Results:
         for session in ("-sess_out", "-sess_in"):
             command = f"openssl s_client -quiet -cert crt -key key -port {server.port} -servername {name} {flags}"
             output = subprocess.run(
-                [*command.split(), session, "session"], input=request, capture_output=True, cwd=rig.directory
+                [*command.split(), session, "session"],
+                input=request,
+                capture_output=True,
+                check=False,
+                cwd=rig.directory,
             ).stdout
             statuses.append(output[9:12].decode() or "rejected")
         results[f"{server.kind}: server name {name} with {flags}"] = ", ".join(statuses)

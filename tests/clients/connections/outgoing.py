@@ -16,7 +16,12 @@ PASSWORD = "made@up"
 def run_client(rig: Rig, proxy: Proxy, command: str, variables: dict[str, str]) -> tuple[bool, set[str]]:
     """Returns whether the command succeeds, and what it asks of the proxy."""
     result = subprocess.run(
-        command.split(), env=rig.variables | variables, cwd=rig.directory, capture_output=True, timeout=PATIENCE_S
+        command.split(),
+        env=rig.variables | variables,
+        cwd=rig.directory,
+        capture_output=True,
+        check=False,
+        timeout=PATIENCE_S,
     )
     assert b"made" not in result.stdout + result.stderr, f"{command} prints the password"
     return result.returncode == 0, proxy.take_requests()
