@@ -277,6 +277,10 @@ impl Worker {
             return Ok(own.copy.take());
         }
         own.remove_unfinished();
+        // The previous file keeps its space until it is closed, and a small disk has no room for three.
+        if own.replaced.is_some() && !own.is_awaited() {
+            return Ok(None);
+        }
         if own.due_after.take_if(|after| *after <= compacted).is_none() {
             return Ok(None);
         }

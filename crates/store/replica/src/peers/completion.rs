@@ -42,8 +42,8 @@ pub(super) fn requests(
     (requests, Completion(end))
 }
 
-/// Fails as soon as the follower needs entries before `first_streamed`, so that it gets a snapshot. Waiting for its next
-/// answer would let the log grow for as long as a batch takes on a slow link.
+/// Fails as soon as the follower needs entries before `first_streamed`, so that it gets a snapshot. Waiting for its
+/// next answer would let the log grow for as long as a batch takes on a slow link.
 pub(super) fn fail_if_lagging(
     mut answers: impl Stream<Item = Answer> + Unpin,
     mut first_needed: u64,
