@@ -1,7 +1,7 @@
 //! Decides whether a connection goes through a proxy.
 //!
-//! Source of the rules: Go's `http.ProxyFromEnvironment`. hyper-util matches hosts and networks by curl's rules, so each
-//! entry of `NO_PROXY` is first translated.
+//! Source of the rules: Go's `http.ProxyFromEnvironment`. hyper-util matches hosts and networks by curl's rules, so
+//! each entry of `NO_PROXY` is first translated.
 
 use std::io;
 use std::net::IpAddr;

@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use self::activity::{Activity, CLOSE_TIMEOUT, Expiry};
 use self::input::Input;
 use self::response_body::TrackedBody;
+use crate::socket::discard_input;
 use crate::{Io, TlsStream};
 
 /// The first bytes of an HTTP/2 client. Source: RFC 9113, section 3.4.
@@ -52,9 +53,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(285);
 /// A client whose requests all time out at once must keep its connection.
 const RESET_STREAMS_MAX: usize = 4096;
-/// Source: net/http `rstAvoidanceDelay`.
-const LINGER_SILENCE: Duration = Duration::from_millis(500);
-const LINGER_TIME_MAX: Duration = Duration::from_secs(5);
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
@@ -129,14 +127,6 @@ pub async fn read_prefix(
     }
     timeout(CLOSE_TIMEOUT, stream.shutdown()).await??;
     Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no request"))
-}
-
-/// Discards what the client still sends. Closing a socket with unread input resets it, and the response would be lost.
-pub(crate) async fn discard_input(stream: &mut impl Io) {
-    let (mut buffer, began) = (vec![0; 16 * 1024], Instant::now());
-    while began.elapsed() < LINGER_TIME_MAX
-        && matches!(timeout(LINGER_SILENCE, stream.read(&mut buffer)).await, Ok(Ok(1..)))
-    {}
 }
 
 impl Connection {

@@ -1,4 +1,4 @@
-//! Binds ports, accepts connections within the file budget of the process, and sets their socket options.
+//! Sockets: binding ports, accepting within the file budget of the process, socket options, and lingering on close.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use platform::SocketPurpose;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 /// The kernel lowers this to `somaxconn`, which is what Go uses.
@@ -19,6 +21,9 @@ const KEEPALIVE_PROBES: u32 = 9;
 /// After a failed accept, other connections get this time to end and free their memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const REJECTION_LOG_PAUSE: Duration = Duration::from_secs(10);
+/// Source: net/http `rstAvoidanceDelay`.
+const LINGER_SILENCE: Duration = Duration::from_millis(500);
+const LINGER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The idle time before the first TCP keepalive probe.
 #[derive(Clone, Copy)]
@@ -98,6 +103,14 @@ impl Acceptor {
             }
         }
     }
+}
+
+/// Discards what the client still sends. Closing a socket with unread input resets it, and the response would be lost.
+pub(crate) async fn discard_input(stream: &mut (impl AsyncRead + Unpin)) {
+    let (mut buffer, began) = (vec![0; 16 * 1024], Instant::now());
+    while began.elapsed() < LINGER_TIME_MAX
+        && matches!(timeout(LINGER_SILENCE, stream.read(&mut buffer)).await, Ok(Ok(1..)))
+    {}
 }
 
 fn log_rejection() {

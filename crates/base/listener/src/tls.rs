@@ -19,7 +19,7 @@ use self::hello::HelloFilter;
 use self::order::{Order, Ticket};
 use self::slots::{Slot, Slots};
 use crate::Io;
-use crate::http::discard_input;
+use crate::socket::discard_input;
 
 /// client-go gives up after this time, so a later signature would be wasted.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl HandshakeLimits {
         HandshakeLimits { timeout: Duration::from_secs(10), unfinished_max: 1000, answers_plain_http: false };
     /// Go takes the timeout of request headers. All nodes of a large cluster may wait for their turn at once.
     pub const KUBERNETES: HandshakeLimits = HandshakeLimits {
-        timeout: crate::Limits::KUBERNETES.header_timeout,
+        timeout: Duration::from_secs(32),
         unfinished_max: 50_000,
         answers_plain_http: true,
     };
