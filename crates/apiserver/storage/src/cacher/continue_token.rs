@@ -39,7 +39,9 @@ pub(super) fn encode(revision: Option<i64>, namespace: &str, start: &str) -> Str
 /// Returns the revision and the start.
 pub(super) fn decode(token: &str, namespace: &str) -> Result<(Option<i64>, String), Status> {
     let text = URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(reject)?;
-    let Token { v, rv, start } = serde_json::from_slice(&text).map_err(reject)?;
+    // Our own decoder cannot skip the mark, but it words syntax errors as Go does.
+    let explain = |error| apimachinery::json::decode(&text).err().map_or_else(|| reject(error), reject);
+    let Token { v, rv, start } = serde_json::from_slice(&text).map_err(explain)?;
     if v != VERSION {
         return Err(reject(format!("server does not recognize this encoded version {v}")));
     }
