@@ -64,7 +64,7 @@ mkdir bin
 cat >bin/restart <<END
 #!/bin/sh
 cd "$work"
-# After this write the version of every watch is too old for the next start, as it is in a busy cluster.
+# After this write the version of every watch is older than the next start's cache, as in a busy cluster.
 [ ! -e up.pid ] || { kubectl annotate --overwrite namespace default restart=\$\$ >/dev/null; kill -9 "\$(cat up.pid)"; }
 flock up.lock true
 flock --no-fork up.lock "$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off \

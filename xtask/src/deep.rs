@@ -169,6 +169,18 @@ const SUITES: &[Suite] = &[
         script: "target/clients/bin/python-clients -B tests/clients/connections/balancers.py target/debug/binnacle",
     },
     Suite {
+        name: "watches",
+        about: "a list and a watch add up to the state, for random selectors, old versions and compactions",
+        script: r#"tests/kubernetes/upstream/list_watch.py target/debug/binnacle {2..7} --rounds 8 --large-writes 100
+                   tests/kubernetes/upstream/list_watch.py target/debug/binnacle 10 11 --rounds 8 --etcd "$etcd""#,
+    },
+    Suite {
+        name: "exchange",
+        about: "continue tokens, ControllerRevisions and other opaque values pass to and from Kubernetes and 0.3.0",
+        script: r#"old=$(tests/releases/build.sh 04d85aa7)
+                   tests/kubernetes/upstream/exchange.py target/debug/binnacle "$old" target/clients/kubernetes/bin"#,
+    },
+    Suite {
         name: "guides",
         about: "the operator guides and the testing recipes run as written, and print what they show",
         script: r#"for tools in venv/bin actionlint/bin kubernetes/bin etcd; do PATH=$PWD/target/clients/$tools:$PATH; done
