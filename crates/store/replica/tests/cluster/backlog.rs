@@ -16,6 +16,8 @@ async fn catch_up_after_blocking(access: Access) {
     cluster.stop(slow).await;
     let (gate, mut config) = (Gate::new(access), cluster.config(slow));
     config.surroundings.disk = gate.disk();
+    // A flush without a sync stays in the cache of the state file, and so does not meet the gate.
+    config.state_sync_interval = std::time::Duration::ZERO;
     let follower = start(config, CancellationToken::new()).await.unwrap();
     put(&follower, "key", "first").await;
     let leader = cluster.handle(cluster.leader().await);
