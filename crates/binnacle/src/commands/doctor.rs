@@ -41,10 +41,14 @@ struct Answer {
 
 pub(crate) async fn run(options: Doctor) -> Result<()> {
     let cluster = Cluster::open(&options.access)?;
-    let members = cluster.members().await.context(
-        "no member answers. Start them; one that waits says in its log for what. If most are lost for good, see \
-         docs/guides/disaster-recovery.md",
-    )?;
+    let members = match cluster.members().await {
+        // The members may be well.
+        Err(error) if error.to_string().contains("proxyconnect") => return Err(error),
+        listed => listed.context(
+            "no member answers. Start them; one that waits says in its log for what. If most are lost for good, see \
+             docs/guides/disaster-recovery.md",
+        )?,
+    };
 
     let mut problems = 0;
     for finding in examine(&cluster, &members).await {
@@ -101,11 +105,19 @@ async fn examine(cluster: &Cluster, Members { own, members, .. }: &Members) -> V
 }
 
 async fn ask(cluster: &Cluster, member: &Member, own: &str) -> Result<Answer> {
-    let client = if member.name == own {
-        cluster.client.clone()
-    } else {
-        cluster.through(vec![member.api.clone()])?.client
-    };
+    if member.name == own {
+        let answer = fetch_report(&cluster.client).await?;
+        // A load balancer may have passed this request to another member.
+        let is_from_another =
+            answer.report.holdings.as_ref().is_some_and(|holdings| holdings.id != member.id);
+        if !is_from_another || member.api.is_empty() {
+            return Ok(answer);
+        }
+    }
+    fetch_report(&cluster.through(vec![member.api.clone()])?.client).await
+}
+
+async fn fetch_report(client: &kubeclient::Client) -> Result<Answer> {
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let sent_ms = now_ms();
     let report: Report = serde_json::from_value(client.request(Method::GET, HEALTH_PATH, None).await?)?;

@@ -166,6 +166,14 @@ async fn leave(access: &Access) -> Result<()> {
     // No other member may answer in its place.
     let cluster = cluster.through(cluster.endpoint.servers.iter().take(1).cloned().collect())?;
     let members = cluster.members().await?;
+    // Behind a load balancer, an arbitrary member would leave. New connections reveal that.
+    for _ in 1..members.members.len() * 2 {
+        if cluster.through(cluster.endpoint.servers.clone())?.members().await?.own != members.own {
+            bail!(
+                "the kubeconfig leads to several members; name the one to remove: binnacle member remove NAME"
+            );
+        }
+    }
 
     let name = &members.own;
     let own = members.members.iter().find(|member| member.name == *name);
