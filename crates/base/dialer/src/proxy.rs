@@ -55,7 +55,7 @@ impl Proxy {
             && authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
         if has_invalid_port {
             let host = authority.split(':').next().unwrap_or_default();
-            return Err(InvalidProxy { url: format!("{scheme}{host}:...") });
+            return Err(InvalidProxy { url: format!("{scheme}{host}:<invalid port>") });
         }
 
         let is_supported = matches!(&*scheme, "http://" | "https://" | "socks5://" | "socks5h://");

@@ -58,14 +58,13 @@ impl Route {
         Ok(self.connect_http(&url.parse().map_err(io::Error::other)?, None).await?.into_inner())
     }
 
-    /// Adds the proxy's credentials to a request that the proxy reads. In a tunnel, they would reach the server.
-    pub fn authorize(&self, url: &Uri, headers: &mut HeaderMap) {
-        if !is_https(url)
-            && let Ok(Some(proxy)) = self.choose_proxy(url)
-            && let Some(credentials) = proxy.authorization()
-        {
+    /// If a proxy reads this request, adds its credentials and returns it. In a tunnel, they would reach the server.
+    pub fn authorize(&self, url: &Uri, headers: &mut HeaderMap) -> Option<Proxy> {
+        let proxy = if is_https(url) { None } else { self.choose_proxy(url).ok()? }?;
+        if let Some(credentials) = proxy.authorization() {
             headers.insert(PROXY_AUTHORIZATION, credentials.clone());
         }
+        Some(proxy)
     }
 }
 

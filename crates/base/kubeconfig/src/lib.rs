@@ -184,6 +184,15 @@ impl Credentials {
     }
 }
 
+/// Without a space after its colon, `token:SECRET` is a string instead of a mapping, and serde would quote it.
+fn hide_misplaced_text(error: serde_json::Error) -> serde_json::Error {
+    let text = error.to_string();
+    match text.strip_prefix("invalid type: string ").and_then(|rest| rest.rsplit_once(", expected ")) {
+        Some((_, expected)) => serde::de::Error::custom(format!("invalid type: string, expected {expected}")),
+        None => error,
+    }
+}
+
 impl KubeConfig {
     pub fn load(path: &Path) -> Result<KubeConfig, KubeConfigError> {
         let bytes = fs::read(path).map_err(|cause| KubeConfigError::Read { path: path.to_owned(), cause })?;
@@ -214,7 +223,7 @@ impl KubeConfig {
             return Ok(KubeConfig::default()); // `kubectl config` creates such files
         }
 
-        let mut config: KubeConfig = serde_json::from_value(tree)?;
+        let mut config: KubeConfig = serde_json::from_value(tree).map_err(hide_misplaced_text)?;
         config.resolve_paths(folder);
         Ok(config)
     }

@@ -185,3 +185,10 @@ fn secrets_stay_out_of_debug() {
     let endpoint = config.endpoint(None).unwrap();
     assert!(!format!("{endpoint:?}").contains("hunter2"));
 }
+
+#[test]
+fn an_error_does_not_quote_a_mistyped_line() {
+    let tree = serde_json::json!({"users": [{"name": "a", "user": "token:secret"}]});
+    let error = KubeConfig::from_tree(tree, std::path::Path::new("/")).err().unwrap().to_string();
+    assert!(error.contains("invalid type: string") && !error.contains("secret"), "{error}");
+}

@@ -60,14 +60,20 @@ impl Endpoint {
     }
 
     async fn send_to(&self, mut request: Request<Body>) -> Result<Response<Body>, Error> {
-        let call = error::call(request.method(), request.uri());
+        let mut call = error::call(request.method(), request.uri());
         *request.version_mut() = Version::HTTP_11;
         request.headers_mut().remove(HOST);
         if let Some(value) = self.authorization()? {
             request.headers_mut().insert(AUTHORIZATION, value);
         }
-        self.connector.route.authorize(&request.uri().clone(), request.headers_mut());
+        let proxy = self.connector.route.authorize(&request.uri().clone(), request.headers_mut());
+        if let Some(proxy) = &proxy {
+            call = format!("{call} through the proxy {proxy}");
+        }
         match self.pool.request(request).await {
+            Ok(answer) if proxy.is_some() && answer.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+                Err(Error::Unreachable { call, reason: answer.status().to_string() })
+            }
             Ok(answer) => Ok(answer.map(|body| body.map_err(BoxError::from).boxed_unsync())),
             Err(error) => Err(failure(call, &error)),
         }
