@@ -161,7 +161,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "connections",
         about: "silent, idle and vanished clients are treated as by etcd and kube-apiserver",
-        script: "target/clients/bin/python-clients -B tests/clients/connections/compare.py target/debug/binnacle --slow",
+        script: "target/clients/bin/python-clients -B tests/clients/connections/incoming.py target/debug/binnacle --slow",
     },
     Suite {
         name: "balancers",

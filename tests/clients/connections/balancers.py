@@ -70,6 +70,17 @@ def start_balancers(rig: Rig) -> None:
         Server("api", 6443, nginx, address).wait_until_ready()
 
 
+def check_commands(rig: Rig) -> None:
+    """Behind the reverse proxy, each request of a command reaches another member."""
+    server = f"https://{BALANCERS['nginx-http']}:6443"
+    rig.write_kubeconfig(
+        "kubeconfig", {"server": server, "insecure-skip-tls-verify": True, "certificate-authority": ""}
+    )
+    for command, expected in {"doctor": "have the same lineage", "member leave": "leads to several members"}.items():
+        rig.start("commands", f"{rig.binnacle} {command} --kubeconfig kubeconfig").wait(PATIENCE_S)
+        assert expected in rig.read_log("commands"), command
+
+
 class Client:
     """A client program behind one load balancer. It prints its errors, and then `done`, for each line of input."""
 
@@ -97,6 +108,8 @@ def count_errors(binnacle: str | None, idle_s: int) -> Counter[str]:
     for address, processes in machines.items():
         Server("api", 6443, processes[0], address).wait_until_ready()
     start_balancers(rig)
+    if binnacle:
+        check_commands(rig)
     clients = [Client(rig, language, balancer) for language in PROGRAMS for balancer in BALANCERS]
     rounds: list[list[str]] = []
 

@@ -1,7 +1,6 @@
 """Checks that Binnacle's clients use a proxy as kubectl and etcdctl do, and that members use none. See README.md."""
 
 import base64
-import json
 import os
 import subprocess
 import sys
@@ -27,18 +26,6 @@ def run_client(rig: Rig, proxy: Proxy, command: str, variables: dict[str, str]) 
     return result.returncode == 0, proxy.take_requests()
 
 
-def write_kubeconfig(rig: Rig, name: str, cluster: dict[str, str]) -> None:
-    config = {
-        "apiVersion": "v1",
-        "kind": "Config",
-        "current-context": "test",
-        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-        "clusters": [{"name": "test", "cluster": {"certificate-authority": "crt"} | cluster}],
-        "users": [{"name": "test", "user": {"token": "admin"}}],
-    }
-    (rig.directory / name).write_text(json.dumps(config))
-
-
 def compare_with_kubectl(rig: Rig, proxy: Proxy, api: Server) -> None:
     # Only the proxy can resolve the name.
     named, numeric = f"https://api.binnacle.test:{api.port}", f"https://{ADDRESS}:{api.port}"
@@ -55,7 +42,7 @@ def compare_with_kubectl(rig: Rig, proxy: Proxy, api: Server) -> None:
         (False, {"server": numeric}, {"HTTPS_PROXY": f"http://unknown-{login}"}),
         (False, {"server": "http://api.binnacle.test"}, {"HTTP_PROXY": f"http://{login}"}),
     ]:
-        write_kubeconfig(rig, "kubeconfig", cluster)
+        rig.write_kubeconfig("kubeconfig", cluster)
         commands = [f"{CLIENTS}/kubernetes/bin/kubectl get --raw /version", f"{rig.binnacle} top --once"]
         theirs, ours = (run_client(rig, proxy, f"{command} --kubeconfig kubeconfig", variables) for command in commands)
         assert ours == theirs and ours[0] == succeeds, f"{cluster} {variables}: {ours}, but kubectl {theirs}"
@@ -85,9 +72,7 @@ def check_backup(rig: Rig, proxy: Proxy) -> None:
 
 def check_apiserver(rig: Rig, proxy: Proxy, store: Server) -> None:
     """Only servers outside the cluster are called through the proxy: not the store, a Service or a kubelet."""
-    write_kubeconfig(
-        rig, "authn", {"server": "https://authn.binnacle.test", "proxy-url": f"http://a:b@{proxy.address}"}
-    )
+    rig.write_kubeconfig("authn", {"server": "https://authn.binnacle.test", "proxy-url": f"http://a:b@{proxy.address}"})
     flags = "--oidc-issuer-url https://oidc.binnacle.test --oidc-client-id id --authentication-token-webhook-config-file authn"
     api = rig.start_apiserver(
         f"http://{ADDRESS}:{store.port}", flags, HTTPS_PROXY=proxy.address, HTTP_PROXY=proxy.address

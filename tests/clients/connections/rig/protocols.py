@@ -126,7 +126,7 @@ class Http2:
             fields |= {"authorization": "Bearer admin", "content-type": "application/json"}
         else:
             fields |= {"content-type": "application/grpc", "te": "trailers"}
-        block = self.encoder.encode(fields | headers, huffman=False)
+        block = self.encoder.encode((fields | headers).items(), huffman=False)
 
         frames = []
         for at in range(0, len(block), FRAME_BYTES_MAX):
@@ -175,8 +175,8 @@ class Http2:
 
         if frame.kind == SETTINGS:
             self.settings.update(struct.iter_unpack(">HI", frame.payload))
-        elif frame.kind == HEADERS and (status := dict(self.decoder.decode(frame.payload)).get(":status")):
-            self.statuses[frame.stream] = status
+        elif frame.kind == HEADERS and (status := dict(self.decoder.decode(frame.payload, raw=True)).get(b":status")):
+            self.statuses[frame.stream] = status.decode()
         elif frame.kind == GOAWAY:
             self.goaway = int.from_bytes(frame.payload[4:8])
         elif frame.kind == WINDOW_UPDATE and frame.stream == 0:

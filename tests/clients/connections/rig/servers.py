@@ -122,6 +122,17 @@ class Rig:
         self.processes.append(process)
         return process
 
+    def write_kubeconfig(self, name: str, cluster: dict[str, Any]) -> None:
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "test",
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "clusters": [{"name": "test", "cluster": {"certificate-authority": "crt"} | cluster}],
+            "users": [{"name": "test", "user": {"token": "admin"}}],
+        }
+        (self.directory / name).write_text(json.dumps(config))
+
     def read_log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()
 

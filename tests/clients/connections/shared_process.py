@@ -45,7 +45,7 @@ def check_shutdown_delay(api: Server) -> None:
 
 def main() -> None:
     if len(sys.argv) != 2:
-        sys.exit("usage: member.py BINNACLE")
+        sys.exit("usage: shared_process.py BINNACLE")
     isolate()
     rig = Rig(sys.argv[1])
     rig.shutdown_delay_s = PATIENCE_S
