@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -45,6 +46,7 @@ async fn measure(environment: &Environment, storage: &Storage, log_dir: PathBuf)
     // A key counts for more than the record of its deletion takes.
     let deletion_bytes = storage.state.with_core(|core| core.store.overhead_bytes());
 
+    let is_defragmenting = storage.flusher.has_second_file.load(Relaxed);
     let file = storage.state.with_core(|core| core.file.clone());
     let disk = environment.disk.clone();
     let asking = move || (file.file_system(), FileSystem::of(&*disk, &log_dir), file.size_on_disk_bytes());
@@ -60,11 +62,14 @@ async fn measure(environment: &Environment, storage: &Storage, log_dir: PathBuf)
         let margin_bytes = if was_low { reserve_bytes / 8 } else { 0 };
         let needed_bytes = reserve_bytes + deletion_bytes + margin_bytes;
         let free_bytes = disk.free_bytes.saturating_sub(pending_bytes);
+        // A defragmentation returns its space, at the latest when it gives up, so it must not raise an alarm.
+        let lent_bytes =
+            if is_defragmenting && !was_low { reserve_bytes - disk.left_by_copy_bytes() } else { 0 };
 
         let level = match free_bytes {
             _ if disk.is_full() => Level::Full,
             free if free < reserve_bytes / 4 => Level::Critical,
-            free if free < needed_bytes => Level::Low,
+            free if free < needed_bytes - lent_bytes => Level::Low,
             _ => Level::Enough,
         };
         Some(DiskSpace {

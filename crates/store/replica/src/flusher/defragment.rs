@@ -13,6 +13,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use mvcc::{Records, RecordsError, Revision, Row, ScanBound};
@@ -225,7 +226,10 @@ impl Worker {
     /// Copies a slice, if there is one to copy. Returns `false` if the member must stop.
     pub(super) fn defragment(&mut self) -> bool {
         self.defragmenter.replaced.take_if(|(_, at)| *at <= Instant::now());
-        let result = match self.copy_slice() {
+        let progress = self.copy_slice();
+        let has_second_file = self.defragmenter.is_copying() || self.defragmenter.replaced.is_some();
+        self.handle.has_second_file.store(has_second_file, Relaxed);
+        let result = match progress {
             Ok(Progress::NotDone) => return true,
             Ok(Progress::Stopped) => return false,
             Ok(Progress::Done) => Ok(()),

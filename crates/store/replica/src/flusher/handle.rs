@@ -52,6 +52,8 @@ pub(crate) struct FlusherHandle {
     /// Wakes the task; a thread waits for the channel itself.
     wake: Arc<Notify>,
     pub(super) nudged: Arc<AtomicBool>,
+    /// Whether a defragmentation keeps a second state file on the disk.
+    pub has_second_file: Arc<AtomicBool>,
     /// Whether the thread waits for the next change.
     pub(super) sleeps: Arc<AtomicBool>,
     /// The size of the applied entries that the state file lacks; `None` after the flusher has ended.
@@ -100,6 +102,7 @@ pub(crate) fn channel() -> (FlusherHandle, FlusherInbox) {
         sender,
         wake: Arc::default(),
         nudged: Arc::default(),
+        has_second_file: Arc::default(),
         sleeps: Arc::default(),
         backlog_bytes: watch::Sender::new(Some(0)),
         counters: Arc::default(),
