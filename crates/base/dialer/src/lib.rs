@@ -1,4 +1,4 @@
-//! Opens the connections of all our clients, directly or through a proxy, by the conventions of Go's `net/http`.
+//! Opens the connections of our clients, directly or through a proxy, by the conventions of Go's `net/http`.
 //!
 //! Invariants: if a proxy fails, the connection fails; it is never made directly instead. No error shows a proxy's
 //! credentials. Not here: TLS with the server, timeouts, and which clients use a proxy (`docs/guides/http-proxy.md`).

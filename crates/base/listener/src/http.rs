@@ -269,7 +269,7 @@ fn configure_http2(limits: Limits, executor: StreamExecutor) -> http2::Builder<S
     builder
 }
 
-/// Runs each HTTP/2 stream in a task that can be aborted, because hyper does not poll a body that nobody reads.
+/// Runs each HTTP/2 stream in a task that can be aborted, because hyper polls a body only while its client reads.
 #[derive(Clone)]
 struct StreamExecutor(Arc<Activity>);
 
