@@ -212,6 +212,12 @@ impl StateFile {
         self.open.is_replaced()
     }
 
+    /// Whether a reader of an earlier transaction keeps free pages from being reused.
+    pub(crate) fn has_pinned_pages(&self) -> bool {
+        // This file and the reader of the last transaction hold the other two references.
+        Arc::strong_count(&self.open) > 2
+    }
+
     pub(crate) fn position(&self) -> Result<Position, StateFileError> {
         position(&self.path, &*self.reader()?)
     }

@@ -205,15 +205,21 @@ impl Worker {
     }
 
     /// The file also grows while a snapshot or a backup pins its pages. Without a copy, a nearly empty store could
-    /// refuse puts from then on. The copy must begin early, because a pinned file keeps its space after it is replaced.
+    /// refuse puts from then on.
     pub(super) fn defragment_if_short(&mut self, disk: FileSystem) {
-        let overhead_bytes = self.state.with_core(|core| core.store.overhead_bytes());
-        if disk.free_bytes >= 3 * disk.reserve_bytes() + overhead_bytes || self.defragmenter.is_copying() {
+        let (overhead_bytes, file) =
+            self.state.with_core(|core| (core.store.overhead_bytes(), core.file.clone()));
+        // A pinned file keeps its space after it is replaced, so its copy must begin early. Any other file reuses its
+        // free pages, and early copies would only follow each other and hold up compaction.
+        let reserves = if file.has_pinned_pages() { 3 } else { 2 };
+        if disk.free_bytes >= reserves * disk.reserve_bytes() + overhead_bytes
+            || self.defragmenter.is_copying()
+        {
             return;
         }
 
         let records_bytes = self.state.with_core(|core| core.store.size_bytes_allocated());
-        let file_bytes = self.state.with_core(|core| core.file.clone()).size_on_disk_bytes();
+        let file_bytes = file.size_on_disk_bytes();
         let own = &mut self.defragmenter;
         let is_worth_it =
             file_bytes > own.settled_bytes.max(SHRINK_FACTOR * records_bytes) + disk.reserve_bytes() / 4;

@@ -103,6 +103,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_view_of_an_earlier_transaction_pins_pages() {
+        let file = open(&SimDisk::new());
+        let view = file.view().unwrap();
+        assert!(!file.has_pinned_pages());
+        fill(&file, false);
+        assert!(file.has_pinned_pages());
+        drop(view);
+        assert!(!file.has_pinned_pages());
+    }
+
+    #[test]
     fn a_view_outlives_a_replaced_file_and_closes_it_without_the_disk() {
         let disk = SimDisk::new();
         let file = open(&disk);
