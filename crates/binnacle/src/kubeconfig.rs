@@ -1,5 +1,6 @@
 //! Which kubeconfig a command uses when `--kubeconfig` is not given, and which servers.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use kubeclient::{Endpoint, KubeConfig, KubeConfigError};
@@ -21,14 +22,16 @@ pub(crate) fn find(given: Option<&Path>) -> Result<KubeConfig, KubeConfigError> 
     KubeConfig::find(of_member.as_deref())
 }
 
-/// Like `find`, for a command that goes on to use the cluster. Names it on standard error, and warns if kubectl would
+/// Like `find`, for a command that goes on to use the cluster. Names it on a terminal, and warns if kubectl would
 /// use another one although the user has not chosen.
 #[expect(clippy::print_stderr, reason = "standard output is the command's answer")]
 pub(crate) fn choose(given: Option<&Path>, context: Option<&str>) -> Result<KubeConfig, KubeConfigError> {
     let config = find(given)?;
     let chosen = config.endpoint(context)?;
     let name = context.unwrap_or(&config.current_context);
-    eprintln!("{}", printable(&format!("cluster: {name} ({})", chosen.servers.join(", "))));
+    if std::io::stderr().is_terminal() {
+        eprintln!("{}", printable(&format!("cluster: {name} ({})", chosen.servers.join(", "))));
+    }
 
     if given.is_none()
         && context.is_none()
