@@ -3,8 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
+use anyhow::Context as _;
 use binnacle::etcdserverpb::{PutRequest, RangeRequest};
 use binnacle::{ControlPlane, Error, Store};
 use kubeclient::{Api, Client, DeleteOptions, KubeConfig, ListOptions, Transport};
@@ -12,12 +12,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(120), waiting).await.is_ok(), "{what}");
+    harness::wait::until(what, async || holds().await.then_some(()).context("not yet")).await.unwrap();
 }
 
 fn client(plane: &ControlPlane) -> Client {

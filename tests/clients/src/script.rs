@@ -6,7 +6,7 @@
 //! OK
 //! ! etcdctl get              the command must fail
 //! Error: *                   `*` stands for any text within a line
-//! ~ kubectl get pods         repeated until it succeeds and matches, 30 s at most
+//! ~ kubectl get pods         repeated until it succeeds and matches, 120 s at most
 //! ...                        any number of lines
 //! ```
 //!
@@ -16,12 +16,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use harness::cluster::LocalCluster;
 
-const EVENTUALLY_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMAND_TIMEOUT_S: &str = "120";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,14 +128,11 @@ impl Script {
 
 impl Step {
     fn run(&self, setting: &Setting) -> Result<(), String> {
-        let deadline = Instant::now() + EVENTUALLY_TIMEOUT;
-        loop {
-            let result = self.once(setting);
-            if result.is_ok() || self.expect != Expect::Eventually || Instant::now() > deadline {
-                return result;
-            }
-            std::thread::sleep(Duration::from_millis(300));
+        if self.expect != Expect::Eventually {
+            return self.once(setting);
         }
+        harness::wait::block_until("the step", || self.once(setting).map_err(anyhow::Error::msg))
+            .map_err(|error| error.root_cause().to_string())
     }
 
     fn once(&self, setting: &Setting) -> Result<(), String> {

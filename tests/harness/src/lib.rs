@@ -6,10 +6,13 @@
 pub mod certificates;
 pub mod cluster;
 pub mod etcd;
+pub mod wait;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -39,19 +42,15 @@ pub fn raise_open_files_max() -> Result<u64> {
 /// Returns `count` different loopback ports that were free a moment ago. They are below the range for outgoing
 /// connections, so that no such connection takes the port of a member while it is down.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    const FIRST: u16 = 10_000;
-    const COUNT: u16 = 22_000;
-    // `RandomState` has random keys, so parallel tests start at different ports.
-    let start = RandomState::new().hash_one(std::process::id());
-    let candidates =
-        (0..u64::from(COUNT)).map(|step| FIRST + (start.wrapping_add(step) % u64::from(COUNT)) as u16);
-    let mut held = Vec::new();
-    for port in candidates {
-        if held.len() == count {
-            break;
-        }
-        held.extend(TcpListener::bind(("127.0.0.1", port)).ok().map(|listener| (port, listener)));
-    }
-    ensure!(held.len() == count, "only {} of {count} ports are free", held.len());
-    Ok(held.into_iter().map(|(port, _)| port).collect())
+    const FIRST: u64 = 10_000;
+    const COUNT: u64 = 22_000;
+    // A process hands out each port once. `RandomState` has random keys, so processes start at different ports.
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| (RandomState::new().hash_one(0) % COUNT).into());
+
+    let candidates = (0..COUNT).map(|_| (FIRST + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) as u16);
+    // A listener would be the wrong probe: a child that another thread is starting keeps it open for a moment.
+    let is_free = |port: &u16| TcpStream::connect(("127.0.0.1", *port)).is_err();
+    let ports: Vec<u16> = candidates.filter(is_free).take(count).collect();
+    ensure!(ports.len() == count, "only {} of {count} ports are free", ports.len());
+    Ok(ports)
 }

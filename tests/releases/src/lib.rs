@@ -63,8 +63,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a whole control plane on the folder of `binnacle up`. Peers use the default port, because the member was
-    /// registered with it.
+    /// Starts a whole control plane on the folder of `binnacle up`.
     pub fn up(dir: &Path, flags: &[&str]) -> Result<Server> {
         let ports = harness::free_ports(2)?;
         let address = |port: u16| format!("127.0.0.1:{port}");
@@ -73,6 +72,7 @@ impl Server {
             format!("--dir={}", dir.display()),
             format!("--api={}", address(ports[0])),
             format!("--store={}", address(ports[1])),
+            "--peer=0".to_owned(),
         ];
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         Server::start(&arguments, dir, url(ports[1]))

@@ -40,7 +40,7 @@ async fn the_backup_restores_every_object() -> Result<()> {
         let restore = ["backup", "restore", "backup", "--key-file=backup.key", "--dir=restored"];
         run(Command::new(harness::binary()?).args(restore).current_dir(folder))?;
 
-        let mut server = Server::up(&folder.join("restored"), &[AT_REST, &["--peer=0"]].concat())?;
+        let mut server = Server::up(&folder.join("restored"), AT_REST)?;
         has_objects(&server.api().await?, objects).await?;
         let stored = server.ctl("get /registry/secrets/shop/sealed")?;
         ensure!(stored.contains("k8s:enc:"), "the Secret is not encrypted");

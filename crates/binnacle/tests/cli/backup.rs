@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use harness::etcd::EtcdCluster;
+use harness::wait::{PATIENCE, until};
 use http::Method;
 use kubeclient::{Client, Endpoint, KubeConfig, Transport};
 use rand::Rng as _;
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use wire::etcdserverpb as pb;
 
-const PATIENCE: Duration = Duration::from_secs(120);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A store of one member.
@@ -118,17 +118,6 @@ impl Place {
         files.retain(|file| !file.to_string_lossy().contains('#'));
         files.sort();
         Ok(files)
-    }
-}
-
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(value) => return Ok(value),
-            Err(error) if began.elapsed() > PATIENCE => return Err(error.context(what.to_owned())),
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
     }
 }
 

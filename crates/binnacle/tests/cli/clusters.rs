@@ -118,7 +118,7 @@ fn a_failed_start_fails_the_script_and_a_killed_cluster_is_cleaned_up() {
     let error = String::from_utf8(user.shell("binnacle down").stderr).unwrap();
     assert!(error.ends_with("runs here; name one of shop\n"), "{error}");
     user.run(&format!("kill -9 {}", user.clusters()[0]["process"]));
-    crate::within_30_s("it is gone", || {
+    crate::wait_for("it is gone", || {
         (user.clusters().is_empty() && !user.has_temporary_files()).then_some(())
     });
 }

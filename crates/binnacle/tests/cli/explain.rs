@@ -3,7 +3,6 @@
 #![expect(clippy::unwrap_used, reason = "a test that fails")]
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use kubeclient::{Api, Client, ListOptions, Patch};
 use serde_json::{Value, json};
@@ -84,12 +83,12 @@ async fn evict(client: &Client, node: &str) -> usize {
 }
 
 async fn until_settled(client: &Client, expected: &Places, drained: &str) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while let Err(found) = has_settled(client, expected).await {
-        assert!(Instant::now() < deadline, "expected {expected:?}, found {found}");
+    let settled = harness::wait::until("the pods settle", async || {
+        let Err(found) = has_settled(client, expected).await else { return Ok(()) };
         evict(client, drained).await;
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        anyhow::bail!("expected {expected:?}, found {found}")
+    });
+    settled.await.unwrap();
 }
 
 #[tokio::test]
@@ -154,7 +153,7 @@ async fn admission_and_quotas_count_for_each_new_pod() {
     api(&client, "", "resourcequotas").create(&quota).await.unwrap();
     std::fs::write(user.path("web.json"), deployment("web", 1, 1, &["node-1"]).to_string()).unwrap();
     let first = "2 pods would be refused, 2 would stay pending, 3 would start\n";
-    let said = crate::within_30_s("the quota has its status", || {
+    let said = crate::wait_for("the quota has its status", || {
         Some(user.run("binnacle explain -f web.json --replicas 7")).filter(|said| said.starts_with(first))
     });
     for part in ["exceeded quota: few, requested: pods=1", "the pod wants 10Gi memory, 2Gi of 32Gi are free"]

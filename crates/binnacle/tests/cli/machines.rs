@@ -5,15 +5,13 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use harness::wait::{PATIENCE, until};
 use kubeclient::{Api, Client, Endpoint, KubeConfig, Transport, WatchEvent, WatchOptions};
 use serde_json::json;
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Machine {
     dir: PathBuf,
@@ -106,16 +104,6 @@ fn unpack(dir: &Path) -> Result<()> {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.kill();
-    }
-}
-
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(200)).await,
-            result => return result.with_context(|| format!("waited for {what}")),
-        }
     }
 }
 

@@ -1,8 +1,12 @@
 //! The built binary on a terminal: bad input gives one clear line and a non-zero exit status, never a panic.
+//!
+//! The modules mostly wait for processes. They share one executable, because cargo runs only one at a time.
 
 mod backup;
 mod clusters;
+mod etcdctl;
 mod explain;
+mod journey;
 #[cfg(target_os = "linux")] // other systems have no 127.0.0.2
 mod machines;
 mod traces;
@@ -11,7 +15,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[expect(clippy::unwrap_used, reason = "the binary was just built")]
 fn run(arguments: &[&str]) -> (bool, String) {
@@ -66,28 +70,21 @@ fn a_member_without_a_quorum_ends_on_a_signal_and_with_its_parent() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        within_30_s("it serves its peers", || std::net::TcpStream::connect(&addresses[2]).ok());
+        wait_for("it serves its peers", || std::net::TcpStream::connect(&addresses[2]).ok());
         if tells {
             let process = rustix::process::Pid::from_child(&member);
             rustix::process::kill_process(process, rustix::process::Signal::TERM).unwrap();
         } else {
             drop(member.stdin.take());
         }
-        let status = within_30_s("it ends", || member.try_wait().unwrap());
+        let status = wait_for("it ends", || member.try_wait().unwrap());
         assert_eq!(status.code(), Some(1), "{status}");
     }
 }
 
-#[expect(clippy::panic, reason = "a test that fails")]
-fn within_30_s<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    while begin.elapsed() < Duration::from_secs(30) {
-        if let Some(found) = look() {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    panic!("not in 30 s: {what}");
+#[expect(clippy::unwrap_used, reason = "a test that fails")]
+fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    harness::wait::block_until(what, || look().ok_or_else(|| anyhow::anyhow!("not yet"))).unwrap()
 }
 
 #[test]
@@ -250,7 +247,7 @@ fn top_prints_the_cluster_once_when_it_has_no_terminal() {
     let up = Up::start(&data, &["--nodes=2"]);
     let kubeconfig = data.join("admin.kubeconfig").to_string_lossy().into_owned();
     let arguments = ["top", "--kubeconfig", kubeconfig.as_str(), "--endpoints", up.store.as_str()];
-    let text = within_30_s("both nodes are there", || {
+    let text = wait_for("both nodes are there", || {
         let (success, text) = run(&arguments);
         assert!(success, "{text}");
         text.contains("2 nodes").then_some(text)
@@ -259,6 +256,24 @@ fn top_prints_the_cluster_once_when_it_has_no_terminal() {
     let leader = text.lines().find(|line| line.starts_with("m1 ")).unwrap();
     assert!(leader.contains(" leader "), "{text}");
     up.stop();
+}
+
+#[test]
+fn the_chosen_cluster_is_named_only_on_a_terminal() {
+    let dir = tempfile::tempdir().unwrap();
+    let _up = Up::start(&dir.path().join("data"), &[]);
+    let kubeconfig = format!("--kubeconfig={}", dir.path().join("data/admin.kubeconfig").display());
+    let arguments = ["history", "namespace", "default", &kubeconfig];
+    let (success, text) = run(&arguments);
+    assert!(success && !text.contains("cluster: "), "{text}");
+
+    let (mut screen, device) = pty_process::blocking::open().unwrap();
+    let command = pty_process::blocking::Command::new(env!("CARGO_BIN_EXE_binnacle"));
+    let mut process = command.args(arguments).spawn(device).unwrap();
+    let mut text = String::new();
+    // On Linux, a terminal ends with an error.
+    let _ = screen.read_to_string(&mut text);
+    assert!(process.wait().unwrap().success() && text.starts_with("cluster: "), "{text}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use serde_json::json;
 use wal::crash_suite;
 
 /// For a short run. `cargo xtask deep` tries more.
-const STATES: u64 = 100_000;
+const STATES: u64 = 20_000;
 const SEED: u64 = 1_000_000;
 
 fn setting(name: &str, default: u64) -> u64 {

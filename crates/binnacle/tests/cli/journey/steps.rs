@@ -15,8 +15,6 @@ use serde_json::{Value, json};
 
 /// How long a step may wait for the cluster.
 const STEP_TIMEOUT: Duration = Duration::from_secs(45);
-/// Polling interval.
-const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Journey {
     pub(crate) cluster: LocalCluster,
@@ -240,14 +238,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     look: impl Fn() -> F,
 ) -> Result<T> {
-    let deadline = Instant::now() + STEP_TIMEOUT;
-    while Instant::now() < deadline {
-        if let Some(found) = look().await {
-            return Ok(found);
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    bail!("not within {STEP_TIMEOUT:?}: {what}")
+    harness::wait::until(what, async || look().await.context("not yet")).await
 }
 
 /// The code of an error Status.

@@ -1,6 +1,6 @@
 //! Sends transactions whose input ends too early.
 
-use crate::rig::Rig;
+use super::rig::Rig;
 
 #[test]
 fn input_that_ends_inside_of_a_transaction_commits_nothing() {

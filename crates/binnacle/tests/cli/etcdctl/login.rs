@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::rig::Rig;
+use super::rig::Rig;
 
 /// TTL of leases in seconds. It must be longer than a restart of the member.
 const TTL_S: u64 = 20;

@@ -3,14 +3,11 @@
 use std::fs::File;
 use std::io::Write;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use harness::etcd::EtcdCluster;
+use harness::wait::block_until;
 use rustix::process::{Pid, Signal, kill_process};
-
-/// Much longer than any successful step takes.
-const PATIENCE: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Rig {
     pub(crate) cluster: EtcdCluster,
@@ -100,11 +97,11 @@ impl Rig {
     }
 
     fn wait_until_healthy(&self) {
-        let begin = Instant::now();
-        while !self.command("endpoint health").output().unwrap().status.success() {
-            assert!(begin.elapsed() < PATIENCE, "not healthy:\n{}", self.cluster.log_ends());
-            std::thread::sleep(PAUSE);
-        }
+        let check = || {
+            let status = self.command("endpoint health").output()?.status;
+            status.success().then_some(()).with_context(|| self.cluster.log_ends())
+        };
+        block_until("a healthy member", check).unwrap();
     }
 
     /// Kills and restarts the member, which then has forgotten all tokens.
@@ -116,15 +113,11 @@ impl Rig {
 
     /// Repeats a command until it prints `wanted`.
     pub(crate) fn wait_until(&self, line: &str, wanted: &str) {
-        let begin = Instant::now();
-        loop {
+        let check = || {
             let said = self.run(line);
-            if said == wanted {
-                return;
-            }
-            assert!(begin.elapsed() < PATIENCE, "{line}: {said}");
-            std::thread::sleep(PAUSE);
-        }
+            (said == wanted).then_some(()).context(said)
+        };
+        block_until(line, check).unwrap();
     }
 }
 
@@ -144,14 +137,13 @@ impl Running {
     }
 
     fn wait_while(&mut self, wanted: &str, lacks: impl Fn(&str) -> bool) {
-        let begin = Instant::now();
-        while lacks(&self.printed()) {
+        let check = || {
             let ended = self.process.try_wait().unwrap();
             let (line, printed) = (&self.line, self.printed());
             assert!(ended.is_none() || !lacks(&printed), "{line} ended ({ended:?}):\n{printed}");
-            assert!(begin.elapsed() < PATIENCE, "{line} never printed {wanted:?}, but:\n{printed}");
-            std::thread::sleep(PAUSE);
-        }
+            (!lacks(&printed)).then_some(()).with_context(|| format!("{line} printed:\n{printed}"))
+        };
+        block_until(wanted, check).unwrap();
     }
 
     /// Writes to its standard input.
@@ -172,15 +164,8 @@ impl Running {
     /// Closes the command's standard input and waits for its end.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         drop(self.input.take());
-        let begin = Instant::now();
-        loop {
-            if let Some(status) = self.process.try_wait().unwrap() {
-                return status;
-            }
-            let (line, printed) = (&self.line, self.printed());
-            assert!(begin.elapsed() < PATIENCE, "{line} does not end, but printed:\n{printed}");
-            std::thread::sleep(PAUSE);
-        }
+        let what = format!("the end of {}", self.line);
+        block_until(&what, || self.process.try_wait()?.with_context(|| self.printed())).unwrap()
     }
 }
 

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use harness::cluster::LocalCluster;
 use serde_json::json;
 
-use crate::steps::{Journey, eventually, pod, registered_node};
+use self::steps::{Journey, eventually, pod, registered_node};
 
 /// How long writes and scheduling may be interrupted after the leader was killed.
 const FAILOVER: Duration = Duration::from_secs(40);

@@ -1,6 +1,6 @@
 //! Renews leases while the member is restarted.
 
-use crate::rig::Rig;
+use super::rig::Rig;
 
 #[test]
 fn a_lease_is_renewed_over_a_lost_connection_until_it_is_revoked() {

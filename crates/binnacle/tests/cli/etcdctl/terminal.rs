@@ -1,6 +1,6 @@
-//! Types passwords on a terminal created by `script` of util-linux.
+//! Types passwords on a terminal.
 
-use crate::rig::Rig;
+use super::rig::Rig;
 
 #[test]
 fn a_password_is_not_shown_and_the_terminal_shows_again_what_is_typed_afterwards() {

@@ -1,1 +1,0 @@
-//! The main end-to-end test; see `tests/kubernetes/journey/main.rs`.
