@@ -23,12 +23,11 @@ if [ -z "${IN_OWN_MOUNTS:-}" ]; then
   cp -r "${CARGO_HOME:-$HOME/.cargo}/registry" "$root/home/user/.cargo/"
   chroot "$root" chown -R user: /home/user
 
-  IN_OWN_MOUNTS=1 unshare --mount --net "$0" "$root"
+  IN_OWN_MOUNTS=1 tests/testbed/isolate "$0" "$root"
   exit
 fi
 
 root=$1
-ip link set lo up
 mount --bind "$root" "$root"
 mount --bind -o ro "$(rustc --print sysroot)" "$root/opt/rust"
 mount -t proc proc "$root/proc"

@@ -16,7 +16,7 @@ export RUSTDOCFLAGS="-Z unstable-options --output-format=json --document-private
 # usage: describe SOURCE OUT   One pass for all crates: cargo-semver-checks would build the dependencies for each.
 describe() (
   cd "$1"
-  cargo doc --quiet --locked --workspace --lib --no-deps
+  cargo doc --profile lint --quiet --locked --workspace --lib --no-deps
   rm -rf "$2" && mkdir "$2"
   # `histogram` was a patch of a library.
   for crate in $(find crates -name Cargo.toml | awk -F/ '$(NF - 1) != "histogram" { print $(NF - 1) }'); do
@@ -45,3 +45,4 @@ for baseline in "$old"/*.json; do
     /^Failed in:/ { listed = lint != "" }' "$work/said"
 done | LC_ALL=C sort -u >"$work/found"
 diff <(grep -sv '^#' "tests/releases/$1/exports-known.txt" | LC_ALL=C sort) "$work/found"
+echo "crates: $(find "$old" -name '*.json' | wc -l) passed, 0 failed"

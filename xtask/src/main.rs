@@ -4,11 +4,11 @@
 //! product.
 
 mod conformance;
-mod deep;
 mod dist;
 mod figures;
 mod schema;
 mod soak;
+mod suites;
 mod upstream;
 mod zoo;
 
@@ -25,10 +25,12 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
+    /// Runs the suites that every change must pass: lints, the tests, real clients, short faults.
+    Ci(suites::Arguments),
     /// Runs Kubernetes' end-to-end tests against `binnacle up`, with two real nodes in namespaces of this machine.
     Conformance(conformance::Arguments),
     /// Runs the long suites: upgrades, etcd's own tests, faults, load, packages, planted bugs. Fails on any finding.
-    Deep(deep::Arguments),
+    Deep(suites::Arguments),
     /// Writes the descriptions of Kubernetes' types, for the OpenAPI documents.
     Descriptions(schema::descriptions::Arguments),
     /// Makes the packages: a Debian package, a tar archive, and a container image.
@@ -54,8 +56,9 @@ fn cargo() -> OsString {
 
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().chore {
+        Chore::Ci(arguments) => suites::run(suites::Tier::Ci, &arguments),
         Chore::Conformance(arguments) => conformance::run(&arguments),
-        Chore::Deep(arguments) => deep::run(&arguments),
+        Chore::Deep(arguments) => suites::run(suites::Tier::Deep, &arguments),
         Chore::Descriptions(arguments) => schema::descriptions::run(&arguments),
         Chore::Dist(arguments) => dist::run(&arguments),
         Chore::Enums(arguments) => schema::enums::run(&arguments),

@@ -117,7 +117,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     });
     println!("{figures}");
     fs::write(arguments.dir.join("figures.jsonl"), format!("{figures}\n"))?;
-    println!("found {found} of {planted}");
+    println!("found {found} of {planted}: {found} passed, {} failed", missed.len() + violated.len());
     ensure!(planted > 0, "no bug is called so");
     ensure!(missed.is_empty(), "not found: {}", missed.join(", "));
     ensure!(violated.is_empty(), "seeds without a bug violate something");
