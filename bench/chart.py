@@ -6,6 +6,8 @@ import sys
 from html import escape
 from pathlib import Path
 
+from testbed.checks import finish, record
+
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/benchmarks.md"
 CHART = PAGE.with_suffix(".svg")
 SECTION = "Store throughput"
@@ -71,8 +73,10 @@ def main() -> None:
     chart = draw_chart(read_table(PAGE.read_text(encoding="utf-8")))
     if not options.check:
         CHART.write_text(chart, encoding="utf-8")
-    elif not CHART.exists() or CHART.read_text(encoding="utf-8") != chart:
-        sys.exit(f"{CHART} does not match its table; run bench/chart.py")
+        return
+    is_current = CHART.exists() and CHART.read_text(encoding="utf-8") == chart
+    record(f"{CHART.name} is what bench/chart.py draws from the table", is_current)
+    finish()
 
 
 if __name__ == "__main__":

@@ -15,6 +15,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from testbed.waiting import attempts, wait_until
+
 URL = "https://127.0.0.1:6443"
 FLAGS = """
     --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=192.0.2.10 --token-auth-file=tokens
@@ -41,11 +43,7 @@ class Phase:
 
 def wait_until_ready() -> None:
     ask = ["curl", "-skf", "--noproxy", "*", "-H", "Authorization: Bearer admin", f"{URL}/readyz"]
-    deadline = time.monotonic() + 120
-    while subprocess.run(ask, capture_output=True, check=False).returncode != 0:
-        if time.monotonic() > deadline:
-            raise TimeoutError("the API server is not ready")
-        time.sleep(0.3)
+    wait_until("the API server is ready", lambda: subprocess.call(ask, stdout=subprocess.DEVNULL) == 0, pause_s=0.3)
     time.sleep(2)
 
 
@@ -126,11 +124,10 @@ def storm(programs: Programs, asked: argparse.Namespace) -> list[str]:
             print(file=load.stdin, flush=True)
         servers.start()
 
-        deadline = time.monotonic() + 300
-        while (peak := servers.mebibytes("VmHWM")) <= 2 * at_rest and time.monotonic() < deadline:
-            if leader.poll() is not None and nodes.poll() is not None:
+        for _ in attempts(300, 0.1):
+            peak = servers.mebibytes("VmHWM")
+            if peak > 2 * at_rest or (leader.poll() is not None and nodes.poll() is not None):
                 break
-            time.sleep(0.1)
 
         seconds = []
         for load, figures in ((leader, 1), (nodes, 4)):

@@ -6,12 +6,15 @@ It uses the default ports: give it a network namespace of its own. Needs kubectl
 
 import argparse
 import json
+import math
 import os
 import subprocess
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
+
+from testbed.waiting import wait_until
 
 PODS_OF_NODE = 30
 REPLICAS = 150
@@ -42,8 +45,8 @@ def fill(nodes: int) -> None:
     subprocess.run(["kubectl", "create", "-f-"], input=listed(objects), text=True, check=True, capture_output=True)
 
     ready = ["kubectl", "get", "deployments", "-o", "jsonpath={..status.readyReplicas}"]
-    while sum(map(int, subprocess.check_output(ready).split())) < count * REPLICAS:
-        time.sleep(1)
+    pods = count * REPLICAS
+    wait_until("all pods are ready", lambda: sum(map(int, subprocess.check_output(ready).split())) >= pods, math.inf)
 
 
 def measure(program: Path, question: str) -> str:

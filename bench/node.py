@@ -14,10 +14,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests/nodes"))
-
-from testbed import host, images, machine
+from testbed import containers, images, machine, network, sandbox
 from testbed.machine import Machine
+from testbed.processes import call
+from testbed.waiting import wait_until
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
 # By the beginnings of the names of processes.
@@ -77,16 +77,13 @@ def prepare_binnacle(node: Machine) -> Callable[[], str]:
 
 def prepare_kubeadm(node: Machine) -> Callable[[], str]:
     """Its containerd runs, and has the images, before the time begins."""
-    version = host.call("kubeadm", "version", "-o", "short").strip()
+    version = call("kubeadm", "version", "-o", "short").strip()
     listed = node.type(f"kubeadm config images list --kubernetes-version={version} 2>/dev/null").split()
     names = {name.rpartition("/")[2].partition(":")[0]: name for name in listed}
     all_images = images.basic(names["pause"], names["coredns"])
     for program in CONTROL_PLANE:
         all_images.image(names[program], [all_images.layer(images.Layer().program(f"bin/{program}", program))])
 
-    bridge = {"type": "bridge", "isDefaultGateway": True, "ipam": {"type": "host-local", "subnet": "10.244.0.0/24"}}
-    cni = {"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]}
-    containerd = f'version = 2\n{machine.CONTAINERD_SETTINGS}sandbox_image = "{names["pause"]}"\n'
     kubeadm = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
     settings = [
         kubeadm | {"kind": "InitConfiguration", "localAPIEndpoint": {"advertiseAddress": node.address}},
@@ -96,15 +93,10 @@ def prepare_kubeadm(node: Machine) -> Callable[[], str]:
     proxy = {"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"}
     access = {"clientConnection": {"kubeconfig": "/etc/kubernetes/admin.conf"}}
 
-    node.write("home/images.tar", all_images.archive())
-    node.write("home/containerd.toml", containerd + 'cni = {bin_dir = "/usr/lib/cni"}\n')
     node.write("home/kubeadm.yaml", "\n---\n".join(map(json.dumps, settings)))
     node.write("home/proxy.json", json.dumps(proxy | access | machine.kube_proxy_settings()))
-    node.type(f"mkdir -p /etc/cni/net.d && echo '{json.dumps(cni)}' >/etc/cni/net.d/10-pods.conflist")
     node.type(f"echo nameserver {node.address} >/etc/resolv.conf && ip route add default dev eth0")
-    node.start("containerd --config containerd.toml", "containerd")
-    host.wait_until("containerd answers", lambda: node.attempt("ctr version").returncode == 0)
-    node.type("ctr --namespace k8s.io images import images.tar")
+    containers.start_runtime(node, all_images, "10.244.0.0/24", names["pause"])
 
     def start() -> str:
         # Preflight pulls images. kube-proxy runs on the machine, as ours does.
@@ -122,9 +114,11 @@ def prepare_kubeadm(node: Machine) -> Callable[[], str]:
 def measure(node: Machine, start: Callable[[], str], asked: argparse.Namespace) -> None:
     began = time.monotonic()
     os.environ["KUBECONFIG"] = start()
-    host.wait_until("pods can be made", lambda: node.attempt("kubectl get serviceaccount default").returncode == 0)
+    wait_until(
+        "pods can be made", lambda: node.attempt("kubectl get serviceaccount default").returncode == 0, pause_s=0.1
+    )
     node.type(WORKLOAD)
-    host.wait_until("a pod answers", lambda: "hello" in node.attempt("kubectl logs ask").stdout)
+    wait_until("a pod answers", lambda: "hello" in node.attempt("kubectl logs ask").stdout, pause_s=0.1)
     print(f"\n{node.name}: a pod answers by its Service's name after {time.monotonic() - began:.1f} s\n", flush=True)
 
     node.type("kubectl delete pod/web pod/ask service/web --now")
@@ -147,20 +141,15 @@ def main() -> int:
     parser.add_argument("--seconds", type=int, default=300, help="at rest; default: %(default)s")
     parser.add_argument("--settle-s", type=int, default=60, help="before that; default: %(default)s")
     parser.add_argument("--only", choices=["binnacle", "kubeadm"])
-    parser.add_argument("--inside", type=pathlib.Path, help=argparse.SUPPRESS)
     asked = parser.parse_args()
 
-    if not asked.inside:
-        of_kubeadm = [] if asked.only == "binnacle" else ["kubeadm", *CONTROL_PLANE]
-        if missing := host.missing([*machine.NEEDED, "kubectl", *of_kubeadm]):
-            sys.exit(f"this machine lacks: {', '.join(missing)}")
-        return host.run_isolated([sys.executable, "-B", *sys.argv, "--inside"])
-
-    host.prepare(asked.inside)
-    host.offer(asked.binnacle, asked.inside)
+    of_kubeadm = [] if asked.only == "binnacle" else ["kubeadm", *CONTROL_PLANE]
+    work = sandbox.enter(*machine.NEEDED, "kubectl", *of_kubeadm)
+    network.create_switch(work)
+    sandbox.offer(asked.binnacle, work)
     for name, prepare in (("binnacle", prepare_binnacle), ("kubeadm", prepare_kubeadm)):
         if asked.only in (None, name):
-            node = Machine(name, asked.inside, asked.inside, host.BRIDGE, "10.123.0.11/24")
+            node = Machine(name, work, work, network.BRIDGE, "10.123.0.11/24")
             measure(node, prepare(node), asked)
             node.cut_power()
     return 0

@@ -17,6 +17,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+from testbed.waiting import wait_until
+
 URL = "http://127.0.0.1:21000"
 VALUE_BYTES = 4096
 PUTS_AT_ONCE = 128
@@ -42,15 +44,12 @@ def fill(megabytes: int) -> int:
 
 
 def wait_for_backup(revision: int) -> None:
-    while True:
-        try:
-            with urllib.request.urlopen(f"{URL}/metrics") as answer:
-                found = re.search(r"^binnacle_backup_revision (\d+)", answer.read().decode(), re.MULTILINE)
-            if found and int(found[1]) >= revision:
-                return
-        except OSError:
-            pass
-        time.sleep(0.2)
+    def has_revision() -> bool:
+        with urllib.request.urlopen(f"{URL}/metrics") as answer:
+            found = re.search(r"^binnacle_backup_revision (\d+)", answer.read().decode(), re.MULTILINE)
+        return found is not None and int(found[1]) >= revision
+
+    wait_until("the backup is complete", has_revision, limit_s=3600, pause_s=0.2, ignoring=(OSError,))
 
 
 def measure(command: list[str]) -> tuple[float, float]:

@@ -14,6 +14,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from testbed.waiting import wait_until
+
 CLIENT_URLS = [f"https://127.0.0.1:{21000 + number}" for number in range(3)]
 PEER_URLS = [f"https://127.0.0.1:{21010 + number}" for number in range(3)]
 # Requests, and the flags of the load program.
@@ -55,11 +57,9 @@ def cpu_s(members: Members) -> float:
 
 def wait_until_ready(binnacle: str) -> None:
     ctl = [binnacle, "ctl", "--cacert=ca.crt", "--cert=m.crt", "--key=m.key", f"--endpoints={','.join(CLIENT_URLS)}"]
-    for _ in range(60):
-        if subprocess.run([*ctl, "put", "k", "v" * 256], capture_output=True, check=False).returncode == 0:
-            return time.sleep(1)
-        time.sleep(0.3)
-    raise SystemExit("the members do not answer")
+    put = [*ctl, "put", "k", "v" * 256]
+    wait_until("the members answer", lambda: subprocess.run(put, capture_output=True, check=False).returncode == 0)
+    time.sleep(1)
 
 
 def measure(program: list[str], binnacle: str, load: str) -> Figures:

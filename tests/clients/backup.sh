@@ -2,26 +2,15 @@
 # Backups between a real etcd and ours, both ways: etcd -> ours -> etcd, with real etcdctl and etcdutl of 3.5.
 # Usage: backup.sh BINNACLE ETCD_BIN_DIR. Ends with a non-zero status at the first difference.
 set -euo pipefail
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
 binnacle=$1 bin=$2 port=${3:-21010}
-work=$(mktemp -d "${TMPDIR:-/tmp}/backup-clients.XXXXXX")
-pid=
-stop() { if [ -n "$pid" ]; then kill "$pid" && wait "$pid" || true; pid=; fi; }
-trap 'stop; rm -rf "$work"' EXIT
 endpoint=127.0.0.1:$port peer=http://127.0.0.1:$((port + 1))
 ctl() { ETCDCTL_API=3 "$bin/etcdctl" --endpoints "$endpoint" "$@"; }
-fail() { echo "backup: $*" >&2; exit 1; }
 
 serve() { # DATA_DIR PROGRAM...
-  local data=$1; shift
-  "$@" --name m1 --data-dir "$data" --listen-client-urls "http://$endpoint" --advertise-client-urls "http://$endpoint" \
-    --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" --initial-cluster "m1=$peer" >"$work/log" 2>&1 &
-  pid=$!
-  for _ in $(seq 100); do
-    if ctl endpoint health >/dev/null 2>&1; then return; fi
-    sleep 0.2
-  done
-  tail -5 "$work/log" >&2
-  fail "$1 did not start on $data"
+  start_member m1 "http://$endpoint" "$peer" "${@:2}" --data-dir "$1"
+  wait_until ctl endpoint health
 }
 
 # All that a client sees: every pair with its revisions now and at an old revision, leases, hashes of history, users,
@@ -35,7 +24,7 @@ seen() {
   for revision in 0 "$old" 45; do ctl endpoint hashkv --rev="$revision" | cut -d, -f2; done
   ctl user get ada; ctl role get reader; ctl auth status | grep -v '^$'
 }
-compare() { diff "$work/first" "$work/now" || fail "$1 shows something else"; echo "backup: $1 shows the same"; }
+compare() { diff "$work/first" "$work/now" || fail "$1 shows something else"; step "$1 shows the same"; }
 restore_flags=(--name m1 --initial-cluster "m1=$peer" --initial-advertise-peer-urls "$peer")
 
 serve "$work/etcd1" "$bin/etcd"
@@ -51,7 +40,7 @@ ctl user add ada:secret >/dev/null; ctl role add reader >/dev/null
 ctl role grant-permission reader --prefix=true read k >/dev/null; ctl user grant-role ada reader >/dev/null
 seen >"$work/first"
 ctl snapshot save "$work/one.db" >/dev/null 2>&1
-stop
+stop_jobs
 
 "$binnacle" store restore "$work/one.db" --data-dir "$work/ours" "${restore_flags[@]}"
 theirs=$("$bin/etcdutl" snapshot status "$work/one.db" | cut -d, -f1-4)
@@ -66,7 +55,7 @@ done
 offline=$("$binnacle" utl hashkv "$work/two.db" | cut -d, -f1)
 online=$(ctl endpoint hashkv | sed 's/.*, //')
 [ "$offline" = "$online" ] || fail "hash of the snapshot is $offline, of the member $online"
-stop
+stop_jobs
 
 theirs=$("$bin/etcdutl" snapshot status "$work/two.db" -w json)
 ours=$("$binnacle" ctl snapshot status "$work/two.db" -w json | sed 's/,"version":.*}/}/')
@@ -76,4 +65,5 @@ ours=$("$binnacle" ctl snapshot status "$work/two.db" -w json | sed 's/,"version
 serve "$work/etcd2" "$bin/etcd"
 seen >"$work/now"; compare "etcd, restored from our snapshot"
 ctl put after 1 >/dev/null
-stop
+stop_jobs
+finish

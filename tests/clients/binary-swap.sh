@@ -3,36 +3,18 @@
 # Usage: binary-swap.sh BINNACLE ETCD ETCD_BIN_DIR [PORT]; etcdctl and etcdutl of 3.5 are in the directory. Ends with a
 # non-zero status at the first difference.
 set -euo pipefail
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
 binnacle=$1 etcd=$2 bin=$3 port=${4:-21030}
-work=$(mktemp -d "${TMPDIR:-/tmp}/binary-swap.XXXXXX")
-pids=()
-stop() { # [SIGNAL]
-  if [ ${#pids[@]} -gt 0 ]; then kill "${1:--TERM}" "${pids[@]}" && wait "${pids[@]}" 2>/dev/null || true; fi
-  pids=()
-}
-trap 'stop -KILL; rm -rf "$work"' EXIT
 endpoint=127.0.0.1:$port
 ctl() { ETCDCTL_API=3 "$bin/etcdctl" --endpoints "$endpoint" "$@"; }
-fail() { echo "binary-swap: $*" >&2; exit 1; }
 peer() { echo "http://127.0.0.1:$((port + 100 + $1))"; }
 
 # Member NUMBER, without waiting for it.
 launch() { # NUMBER DATA_DIR PROGRAM...
-  local number=$1 data=$2; shift 2
-  local client=http://127.0.0.1:$((port + number))
-  "$@" --name "m$number" --data-dir "$data" --listen-client-urls "$client" --advertise-client-urls "$client" \
-    --listen-peer-urls "$(peer "$number")" --initial-advertise-peer-urls "$(peer "$number")" \
-    --initial-cluster "$cluster" >"$work/log$number" 2>&1 &
-  pids+=($!)
+  start_member "m$1" "http://127.0.0.1:$((port + $1))" "$(peer "$1")" "${@:3}" --data-dir "$2"
 }
-await() {
-  for _ in $(seq 150); do
-    if ctl endpoint health >/dev/null 2>&1; then return; fi
-    sleep 0.2
-  done
-  tail -5 "$work"/log? >&2
-  fail "$1 did not start"
-}
+await() { echo "starting $1"; wait_until ctl endpoint health; }
 seen() {
   ctl get "" --from-key -w fields | grep -v '^"RaftTerm"'
   ctl endpoint hashkv | cut -d, -f2
@@ -42,14 +24,14 @@ seen() {
 }
 compare() {
   diff "$work/first" "$work/now" >"$work/diff" || { head -20 "$work/diff" >&2; fail "$1 shows something else"; }
-  echo "binary-swap: $1 shows the same"
+  step "$1 shows the same"
 }
 
 cluster="m0=$(peer 0)"
 data=$work/data
 launch 0 "$data" "$etcd"; await etcd
 for n in $(seq 10); do ctl put "k$n" "in the database" >/dev/null; done
-stop
+stop_jobs
 # From here on etcd writes its log alone, not its database.
 launch 0 "$data" "$etcd" --backend-batch-interval=1h --backend-batch-limit=1000000; await etcd
 for n in $(seq 40); do ctl put "k$((n % 20))" "value $n" >/dev/null; done
@@ -64,35 +46,35 @@ lease=$(ctl lease grant 6000 | awk '{print $2}')
   printf 'mod("k1") > "0"\n\nput k4 changed\ndel k5\n\nput k6 not\n\n' | ctl txn
   for n in $(seq 20); do ctl put "last$n" "$n"; done
 } >/dev/null
-stop -KILL
+stop_jobs -KILL
 cp -r "$data" "$work/copy"
 launch 0 "$work/copy" "$etcd"; await "etcd after kill -9"
 seen >"$work/first"
-stop
+stop_jobs
 
 find "$data/member" -type f -exec sha256sum {} + | sort >"$work/files"
 launch 0 "$data" "$binnacle" store; await "ours on the directory of etcd"
 seen >"$work/now"; compare "ours, started on the directory of $("$etcd" --version | head -1) after kill -9"
-behind=$(grep -o '"requests-behind-the-database":[0-9]*' "$work/log0" | cut -d: -f2)
+behind=$(grep -o '"requests-behind-the-database":[0-9]*' "$work/m0.log" | cut -d: -f2)
 [ "$behind" -ge 24 ] || fail "only $behind requests were in the log alone, so the test says little"
 ctl put ours 1 >/dev/null
-stop
+stop_jobs
 find "$data/member" -type f -exec sha256sum {} + | sort | diff - "$work/files" || fail "etcd's own files were changed"
 launch 0 "$data" "$binnacle" store; await "ours once more"
 [ "$(ctl get ours --print-value-only)" = 1 ] || fail "a second start does not go on with ours"
-stop
+stop_jobs
 
 launch 0 "$data" "$etcd"; await "etcd once more"
 seen >"$work/now"; compare "etcd, started again"
-stop
-if timeout 20 "$binnacle" store --name m0 --data-dir "$data" >"$work/log0" 2>&1 || ! grep -q "etcd has run on" "$work/log0"; then
+stop_jobs
+if timeout 20 "$binnacle" store --name m0 --data-dir "$data" >"$work/m0.log" 2>&1 || ! grep -q "etcd has run on" "$work/m0.log"; then
   fail "ours went on beside what etcd has written since"
 fi
 
 # Three members from one snapshot, made by etcd's own tool.
 launch 0 "$work/copy" "$etcd"; await etcd
 ctl snapshot save "$work/one.db" >/dev/null 2>&1
-stop
+stop_jobs
 cluster="m0=$(peer 0),m1=$(peer 1),m2=$(peer 2)"
 for n in 0 1 2; do
   "$bin/etcdutl" snapshot restore "$work/one.db" --data-dir "$work/m$n" --name "m$n" --initial-cluster "$cluster" \
@@ -103,17 +85,16 @@ await "a cluster from directories of etcdutl"
 grep -vE '"(ClusterID|MemberID)"' "$work/first" >"$work/theirs"; mv "$work/theirs" "$work/first"
 seen | grep -vE '"(ClusterID|MemberID)"' >"$work/now"; compare "a cluster of ours, started on directories of etcdutl"
 [ "$(ctl member list | grep -c started)" = 3 ] || fail "not all members are there"
-stop
+stop_jobs
 
 # A cluster of etcd is not taken apart.
 for n in 0 1 2; do launch "$n" "$work/e$n" "$etcd"; done
 await "three members of etcd"
 ctl put k v >/dev/null
-stop
+stop_jobs
 launch 1 "$work/e1" timeout 20 "$binnacle" store
-if wait "${pids[0]}" || ! grep -q "would split the cluster" "$work/log1"; then
-  cat "$work/log1" >&2
+if wait $! || ! grep -q "would split the cluster" "$work/m1.log"; then
   fail "one of three members was imported alone"
 fi
-pids=()
-echo "binary-swap: one member of several is refused: $(grep -o 'binnacle store restore.*' "$work/log1" | cut -c1-60)..."
+step "one member of several is refused: $(grep -o 'binnacle store restore.*' "$work/m1.log" | cut -c1-60)..."
+finish

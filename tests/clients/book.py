@@ -14,7 +14,9 @@ import tempfile
 import urllib.parse
 from collections.abc import Iterator
 
-from browser import Browser, until
+from browser import Browser
+from testbed.checks import finish, record
+from testbed.waiting import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 DOCS = HERE.parents[1] / "docs"
@@ -70,7 +72,7 @@ def search(browser: Browser, words: str) -> list[str]:
 
 def wait_for_results(browser: Browser, words: str) -> None:
     is_shown = f"document.getElementById('mdbook-searchresults-header')?.textContent.includes({json.dumps(words)})"
-    until(f"results for {words!r}", lambda: browser.ask(is_shown))
+    wait_until(f"results for {words!r}", lambda: browser.ask(is_shown))
 
 
 def find_missed_searches(browser: Browser, site: pathlib.Path) -> Iterator[str]:
@@ -83,7 +85,7 @@ def find_missed_searches(browser: Browser, site: pathlib.Path) -> Iterator[str]:
         words, answer = line.split(" -> ")
         results = search(browser, words)[:RANK_MAX]
         if answer in results:
-            print(f"rank {results.index(answer) + 1}: {words}")
+            record(f"rank {results.index(answer) + 1}: {words}")
         else:
             yield f"searching for {words!r} finds {' '.join(results)}, but not {answer}"
 
@@ -103,8 +105,9 @@ def main() -> None:
             problems += find_missed_searches(browser, site)
         finally:
             browser.close()
-    if problems:
-        sys.exit("\n".join(problems))
+    for problem in problems:
+        record(problem, has_passed=False)
+    finish()
 
 
 if __name__ == "__main__":

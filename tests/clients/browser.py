@@ -4,11 +4,7 @@ import json
 import os
 import pathlib
 import subprocess
-import time
-from collections.abc import Callable
 from typing import Any
-
-WAIT_S = 60
 
 
 class Browser:
@@ -87,13 +83,3 @@ class Browser:
     def close(self) -> None:
         self.process.terminate()
         self.process.wait()
-
-
-def until(what: str, look: Callable[[], Any]) -> Any:
-    end = time.monotonic() + WAIT_S
-    while time.monotonic() < end:
-        found = look()
-        if found:
-            return found
-        time.sleep(0.1)
-    raise AssertionError(f"not in {WAIT_S} s: {what}; last seen: {found!r}")

@@ -7,6 +7,7 @@
 # network namespace with only loopback, so this needs root; servers that a test leaves end with it.
 # Ends with status 1 if a test fails.
 set -euo pipefail
+source "$(dirname "$0")/../testbed/lib.sh"
 binary=$(realpath "$1") kubectl=$(realpath "$2") pattern=${3:-.}
 cd "$(dirname "$0")/../.."
 version=$(awk '$1 == "sigs.k8s.io/controller-runtime" {print $2}' tests/clients/operator/go.mod)
@@ -28,17 +29,11 @@ for package in "${packages[@]}"; do
 done
 
 # These download an old kube-apiserver and run on that.
-export skipped='(TestApiMachinery|TestLazyRestMapperProvider)/aggregatedDiscovery=false'
-failed=0
+skipped='(TestApiMachinery|TestLazyRestMapperProvider)/aggregatedDiscovery=false'
 for package in "${packages[@]}"; do
   log=$folder/logs/${package//\//-}.log
-  # shellcheck disable=SC2016 # expanded in the namespace
-  run='ip link set lo up && exec ./suite -test.v -test.timeout 20m -test.skip "$skipped"'
-  if (cd "$package" && unshare --net --pid --fork --kill-child --mount-proc sh -c "$run") >"$log" 2>&1; then
-    result=passed
-  else
-    result="FAILED, see $log" failed=1
-  fi
-  printf '%-36s %s; %s\n' "$package" "$result" "$(grep -aoE '[0-9]+ Passed.*[0-9]+ Failed' "$log" | sed 's/\x1b\[[0-9;]*m//g' | head -1)"
+  report=step
+  env -C "$package" "$testbed/isolate" ./suite -test.v -test.timeout 20m -test.skip "$skipped" >"$log" 2>&1 || report=count_failure
+  $report "$package; $(grep -aoE '[0-9]+ Passed.*[0-9]+ Failed' "$log" | sed 's/\x1b\[[0-9;]*m//g' | head -1); see $log"
 done
-exit "$failed"
+finish

@@ -3,21 +3,21 @@
 # program twice and compares the bytes; installs the Debian package into a folder; unpacks the image and runs it in a
 # chroot. Needs root, and the programs of `.ci/install deep`.
 set -euo pipefail
+source "$(dirname "$0")/../testbed/lib.sh"
 program=$(realpath "$1") xtask=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-for needed in zsh fish man groff systemd-analyze; do
-  command -v "$needed" >/dev/null || { echo "packages: this machine lacks $needed" >&2; exit 1; }
-done
+require_programs zsh fish man groff systemd-analyze
 
+step "packing twice gives the same bytes"
 export SOURCE_DATE_EPOCH=1700000000
 strip -o "$work/binnacle" "$program"
 for run in one two; do "$xtask" dist --binary "$work/binnacle" --compression 1 --out "$work/$run"; done
 diff -r "$work/one" "$work/two"
 rm -r "$work/two"
 
-# The package.
+step "the Debian package"
 deb=("$work"/one/binnacle_*.deb)
 dpkg-deb --info "${deb[0]}"
 root=$work/root
@@ -28,7 +28,7 @@ dpkg --root="$root" --log=/dev/null --force-depends --force-script-chrootless --
 dpkg-deb --fsys-tarfile "${deb[0]}" | tar -xO --wildcards '*/doc/binnacle/NOTICE' | cmp - NOTICE
 "$root/usr/lib/binnacle/etcd" --version | grep '^etcd Version: 3.6'
 
-# Shells read their completions, and complete.
+step "shell completions"
 share=$root/usr/share
 bash -n "$share/bash-completion/completions/binnacle"
 bash -c "source '$share/bash-completion/completions/binnacle'
@@ -38,7 +38,7 @@ zsh -n "$share/zsh/vendor-completions/_binnacle"
 fish --no-execute "$share/fish/vendor_completions.d/binnacle.fish"
 grep -q Register-ArgumentCompleter "$share/binnacle/completion.ps1"
 
-# Manual pages without a complaint of the formatter, with what --help says.
+step "manual pages format without warnings, and have the flags"
 for page in "$share"/man/man1/*.1; do
   said=$(groff -man -Tutf8 -ww -z "$page" 2>&1 | grep -v 'cannot break line\|cannot adjust line' || true)
   [ -z "$said" ] || { echo "$said" >&2; exit 1; }
@@ -46,10 +46,11 @@ done
 MANWIDTH=100 man --local-file "$share/man/man1/binnacle-up.1" | grep -e '--nodes'
 MANWIDTH=100 man --local-file "$share/man/man1/binnacle-store.1" | grep -e '--quota-backend-bytes'
 
+step "systemd units"
 sed -i "s#/usr/bin/binnacle#$root/usr/bin/binnacle#" "$root"/usr/lib/systemd/system/*.service
 systemd-analyze verify --man=no "$root"/usr/lib/systemd/system/*.service
 
-# The image: every file is what its name says, and the program runs with nothing but the layer.
+step "the image's digests match, and the binary needs nothing but its layer"
 image=$work/one/image
 for blob in "$image"/blobs/sha256/*; do
   [ "$(sha256sum <"$blob" | cut -d' ' -f1)" = "$(basename "$blob")" ]
@@ -69,9 +70,9 @@ inside=("$(command -v chroot)" --userspec=65532:65532 "$work/container")
 export PATH=/usr/bin:$PATH
 "${inside[@]}" etcdctl version
 "${inside[@]}" binnacle up --dir /data --api 0 --store 0 --peer 0 --status-page off >"$work/said" 2>&1 &
-for _ in $(seq 300); do grep -q '^Ctrl-C' "$work/said" && break; sleep 0.1; done
+wait_for_up "$work/said"
 cat "$work/said"
 kill -TERM $!
 wait $!
 grep -q '^stopped' "$work/said"
-echo "packages: 1 passed, 0 failed"
+finish

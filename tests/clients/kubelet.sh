@@ -1,29 +1,14 @@
 #!/usr/bin/env bash
 # A real kubelet joins `binnacle up` as docs/guides/own-kubelet.md says, and runs pods in containers. Usage:
-# kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. node.sh says what it needs. Ends with a non-zero status at the first
-# thing that does not work.
+# kubelet.sh BINNACLE [FOLDER of kubelet and kubectl]. tests/testbed/README.md says what it needs.
 set -euo pipefail
-step() { printf 'kubelet: %s (%s s)\n' "$*" "$SECONDS"; }
-
-# shellcheck source=tests/clients/node.sh
-source "$(dirname "$0")/node.sh"
-if [ "${1:-}" != --inside ]; then
-  PATH="${2:+$(realpath "$2"):}$PATH"
-  in_new_machine "$0" "$(realpath "$1")"
-fi
-
-binnacle=$2 address=10.123.0.1 node=worker
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
+PATH=${2:+$(realpath "$2"):}$PATH
+binnacle=$(realpath "$1") address=10.123.0.1 node=worker
 lives=$(realpath "$(dirname "$0")/pod_lives.py")
 cd "$work"
-fail() { tail -n 12 logs/*.log >&2 || true; echo "kubelet: $*" >&2; exit 1; }
-# Repeats a command until it succeeds, for two minutes at most.
-until_it_works() {
-  local begun=$SECONDS
-  until "$@" >last 2>&1; do
-    [ $((SECONDS - begun)) -lt 120 ] || { cat last >&2; fail "never worked: $*"; }
-    sleep 0.2
-  done
-}
+
 # usage: expect TEXT COMMAND...   The command's output has the text.
 expect() {
   local text=$1 code=0
@@ -33,18 +18,17 @@ expect() {
 }
 
 step "a machine of its own, with containerd $(containerd --version | awk '{print $3}')"
-start_node
-ip link add uplink type bridge
-ip address add $address/24 dev uplink
-ip link set uplink up
+create_switch $address
+add_node $node 10.123.0.2
 
 step "binnacle up"
-"$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >logs/binnacle.log 2>&1 &
+"$binnacle" up --dir cluster --advertise $address --nodes 0 --status-page off >binnacle.log 2>&1 &
 export KUBECONFIG=$work/cluster/admin.kubeconfig
-until_it_works kubectl get --raw /readyz
+wait_for_up binnacle.log
+wait_until kubectl get --raw /readyz
 
 step "the kubelet joins with a bootstrap token"
-"$binnacle" node-config --dir "$work" | sh >logs/node-config.log
+"$binnacle" node-config --dir "$work" | on $node sh >node-config.log
 mkdir static
 cat >static/pod.yaml <<END
 apiVersion: v1
@@ -52,13 +36,13 @@ kind: Pod
 metadata: {name: static}
 spec:
   hostNetwork: true
-  containers: [{name: sleep, image: "$name"}]
+  containers: [{name: sleep, image: "$busybox"}]
 END
 # What follows concerns this test alone.
-{ kubelet_settings; echo "staticPodPath: $work/static"; } >>kubelet.yaml
-read -ra kubelet < <(tail -1 logs/node-config.log)
-"${kubelet[@]}" --cert-dir certificates --node-ip $address >logs/kubelet.log 2>&1 &
-until_it_works kubectl wait --for=condition=Ready node/$node --timeout=1s
+{ print_kubelet_settings $node; echo "staticPodPath: $work/static"; } >>kubelet.yaml
+read -ra kubelet < <(tail -1 node-config.log)
+on $node "${kubelet[@]}" --cert-dir certificates --node-ip 10.123.0.2 >kubelet.log 2>&1 &
+wait_until kubectl wait --for=condition=Ready node/$node --timeout=1s
 [ "$(kubectl auth whoami --kubeconfig kubelet.kubeconfig -o 'jsonpath={.status.userInfo.username}')" = system:node:$node ] ||
   fail "the kubelet uses another identity"
 
@@ -76,7 +60,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
       - name: web
-        image: $name
+        image: $busybox
         command: [sh, -c, 'echo "serves on \$HOSTNAME"; busybox mkdir -p /tmp/www; echo hello >/tmp/www/index.html; exec httpd -f -p 8080 -h /tmp/www']
         ports: [{containerPort: 8080}]
         readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}
@@ -89,8 +73,8 @@ step "log, exec, cp, port-forward, proxy"
 expect "serves on $pod" kubectl logs "$pod"
 expect "uid=0" kubectl exec "$pod" -- id
 # The client speaks websocket and the kubelet SPDY, so the API server translates. Without that the client tries again.
-kubectl -v 4 exec "$pod" -- id >logs/exec.log 2>&1 || fail "exec fails"
-! grep -i fallback logs/exec.log >&2 || fail "the client had to speak SPDY"
+kubectl -v 4 exec "$pod" -- id >exec.log 2>&1 || fail "exec fails"
+! grep -i fallback exec.log >&2 || fail "the client had to speak SPDY"
 code=0
 kubectl exec "$pod" -- sh -c 'echo out; echo err >&2; exit 7' >out 2>err || code=$?
 [ "$code $(cat out) $(head -1 err)" = "7 out err" ] || { cat out err >&2; fail "a command's output or exit code ($code) is lost"; }
@@ -98,12 +82,12 @@ head -c 3000000 /dev/urandom >large
 kubectl exec -i "$pod" -- cat <large | cmp - large || fail "a large stream is cut"
 expect "typed" sh -c "echo typed | kubectl exec -i $pod -- cat"
 echo copied >file
-until_it_works kubectl cp file "$pod:/tmp/file"
+wait_until kubectl cp file "$pod:/tmp/file"
 expect copied kubectl exec "$pod" -- cat /tmp/file
-kubectl -v 4 port-forward "$pod" 18080:8080 >logs/port-forward.log 2>&1 &
-until_it_works curl -sf http://127.0.0.1:18080/
+kubectl -v 4 port-forward "$pod" 18080:8080 >port-forward.log 2>&1 &
+wait_until curl -sf http://127.0.0.1:18080/
 expect hello curl -s http://127.0.0.1:18080/
-! grep -i fallback logs/port-forward.log >&2 || fail "the client had to speak SPDY"
+! grep -i fallback port-forward.log >&2 || fail "the client had to speak SPDY"
 kill $!
 expect hello kubectl get --raw "/api/v1/namespaces/default/pods/$pod/proxy/"
 expect ok kubectl get --raw "/api/v1/nodes/$node/proxy/healthz"
@@ -124,7 +108,7 @@ spec:
       restartPolicy: Never
       containers:
       - name: once
-        image: $name
+        image: $busybox
         command: [sh, -c, 'echo "\$(cat /settings/color) \$WORD"']
         env: [{name: WORD, valueFrom: {secretKeyRef: {name: password, key: word}}}]
         volumeMounts: [{name: settings, mountPath: /settings}]
@@ -133,11 +117,11 @@ END
 kubectl apply -f job.yaml >/dev/null
 kubectl wait --for=condition=Complete job/once --timeout=60s >/dev/null
 expect "green hush" kubectl logs job/once
-kubectl debug "$pod" --image $name --container look --attach=false -- sh -c 'wget -qO- http://localhost:8080/' >/dev/null 2>&1
-until_it_works sh -c "kubectl logs $pod -c look | grep hello"
+kubectl debug "$pod" --image $busybox --container look --attach=false -- sh -c 'wget -qO- http://localhost:8080/' >/dev/null 2>&1
+wait_until sh -c "kubectl logs $pod -c look | grep hello"
 
 step "attach, a token of the service account"
-kubectl run echo --image $name --stdin --attach=false --restart Never --overrides '{"spec": {"terminationGracePeriodSeconds": 0}}' -- cat >/dev/null
+kubectl run echo --image $busybox --stdin --attach=false --restart Never --overrides '{"spec": {"terminationGracePeriodSeconds": 0}}' -- cat >/dev/null
 kubectl wait --for=condition=Ready pod/echo --timeout=30s >/dev/null
 # containerd connects the input of a container before its output, and so may drop the answer to the first line.
 expect "said" sh -c "until grep -q said last; do echo said; sleep 0.2; done | kubectl attach -i echo"
@@ -152,8 +136,8 @@ kubectl delete -f web.yaml --timeout=30s >/dev/null
 kubectl delete job once --timeout=30s >/dev/null
 kubectl delete pod echo --timeout=30s >/dev/null
 rm static/pod.yaml
-gone() { [ -z "$(kubectl get pods -o name)" ] && [ -z "$(ctr --namespace k8s.io tasks ls -q)" ]; }
-until_it_works gone
+gone() { [ -z "$(kubectl get pods -o name)" ] && [ -z "$(on $node ctr --namespace k8s.io tasks ls -q)" ]; }
+wait_until gone
 
 step "what the API server refused to the kubelet"
 grep "system:node:$node" cluster/audit.log >calls || fail "the audit log has no calls of the kubelet"
@@ -171,6 +155,6 @@ apiVersion: v1
 kind: Node
 metadata: {name: simulated, annotations: {simulation.binnacle.dev/node: "true"}}
 END
-until_it_works kubectl wait --for=condition=Ready node/simulated --timeout=1s
-"$lives" "$name" $node simulated
-step "all of it worked"
+wait_until kubectl wait --for=condition=Ready node/simulated --timeout=1s
+"$lives" "$busybox" $node simulated
+finish

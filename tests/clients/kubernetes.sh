@@ -2,36 +2,13 @@
 # Kubernetes' own programs beside ours: first a kube-apiserver on `binnacle store`, then `binnacle apiserver` in its place,
 # each with kube-controller-manager (one service account per controller) and kube-scheduler, and with simulated nodes. A
 # Deployment is rolled out, changed and deleted, and no log may have an error. Usage: kubernetes.sh BINNACLE [FOLDER of
-# Kubernetes' programs]. Without these it says so and ends with 0; a kube-apiserver cannot be told to listen on a free
-# port, so a network namespace makes them free if the script runs as root.
+# Kubernetes' programs].
 set -euo pipefail
-step() { printf 'kubernetes: %s (%s s)\n' "$*" "$SECONDS"; }
-
-if [ "${1:-}" != --inside ]; then
-  binnacle=$(realpath "$1") programs=${2:-}
-  [ -z "$programs" ] || PATH="$(realpath "$programs"):$PATH"
-  for program in kube-apiserver kube-controller-manager kube-scheduler kubectl openssl; do
-    command -v "$program" >/dev/null || { echo "kubernetes: this machine lacks $program" >&2; exit 1; }
-  done
-  apart=()
-  [ "$(id -u)" != 0 ] || apart=(unshare --net --pid --fork --kill-child --mount-proc)
-  exec "${apart[@]}" "$BASH" "$0" --inside "$binnacle"
-fi
-
-binnacle=$2 work=$(mktemp -d "${TMPDIR:-/tmp}/kubernetes.XXXXXX")
-stop() { kill $(jobs -p) 2>/dev/null || true; wait 2>/dev/null || true; }
-trap 'stop; [ -z "${KEEP:-}" ] || cp -r "$work" "$KEEP"; rm -rf "$work"' EXIT
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
+binnacle=$(realpath "$1") PATH=${2:+$(realpath "$2"):}$PATH
+require_programs kube-apiserver kube-controller-manager kube-scheduler kubectl openssl
 cd "$work"
-[ "$(id -u)" != 0 ] || ip link set lo up
-fail() { echo "kubernetes: $*" >&2; tail -n 5 ./*.log >&2; exit 1; }
-# Repeats a command until it succeeds, for a minute at most.
-until_it_works() {
-  local begun=$SECONDS
-  until "$@" >last 2>&1; do
-    [ $((SECONDS - begun)) -lt 60 ] || { cat last >&2; fail "never worked: $*"; }
-    sleep 0.2
-  done
-}
 
 openssl ecparam -name prime256v1 -genkey -noout -out accounts.key
 for name in clients proxies; do
@@ -78,8 +55,8 @@ roll_out() {
     --service-account-issuer https://kubernetes.default.svc --service-account-signing-key-file accounts.key \
     --service-account-key-file accounts.key --enable-admission-plugins ServiceAccount,NodeRestriction,TaintNodesByCondition \
     >"$name-server.log" 2>&1 &
-  until_it_works kubectl get --raw /readyz
-  until_it_works kubectl get namespace kube-system
+  wait_until kubectl get --raw /readyz
+  wait_until kubectl get namespace kube-system
   starting=$(wc -l <"$name-server.log")
   kube-controller-manager --kubeconfig manager.kubeconfig --authentication-kubeconfig manager.kubeconfig \
     --authorization-kubeconfig manager.kubeconfig --use-service-account-credentials=true --bind-address 127.0.0.1 \
@@ -87,7 +64,7 @@ roll_out() {
   kube-scheduler --kubeconfig scheduler.kubeconfig --authentication-kubeconfig scheduler.kubeconfig \
     --authorization-kubeconfig scheduler.kubeconfig --bind-address 127.0.0.1 >"$name-scheduler.log" 2>&1 &
   "$binnacle" controllers --nodes 2 --controllers=-job-controller >"$name-nodes.log" 2>&1 &
-  until_it_works kubectl get serviceaccount default
+  wait_until kubectl get serviceaccount default
   kubectl apply -f web.yaml >/dev/null
   kubectl rollout status deployment web --timeout 60s >/dev/null || fail "the Deployment does not run"
   kubectl set image deployment web web=registry.example/web:2 >/dev/null
@@ -96,7 +73,7 @@ roll_out() {
     fail "another program than kube-controller-manager did the work"
   kubectl delete deployment web >/dev/null
   gone() { [ -z "$(kubectl get pods,replicasets -o name)" ]; }
-  until_it_works gone
+  wait_until gone
   # A kube-apiserver misses its own namespaces while it starts.
   [ "$starting" = 0 ] || sed -i "1,${starting}d" "$name-server.log"
   # Two controllers of kube-controller-manager may write the same object: the second one tries again, or finds that the
@@ -106,9 +83,9 @@ roll_out() {
     cut -c1-700 errors >&2
     fail "$name: errors in the logs"
   fi
-  stop
+  stop_jobs
 }
 
 roll_out kube-apiserver kube-apiserver
 roll_out binnacle "$binnacle" apiserver
-step "all of it worked"
+finish

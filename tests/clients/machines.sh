@@ -1,40 +1,22 @@
 #!/usr/bin/env bash
 # Three machines join by the commands of docs/guides/machines.md, and a real kubelet runs a pod. Each machine is cut off in turn,
 # then upgraded under load, and the keys are rotated. Usage: machines.sh BINNACLE [FOLDER of kubelet and kubectl].
-# With BINNACLE_OLD, the machines run that program until the upgrade. node.sh says what the script needs.
-# The machines are network namespaces on a bridge without a route out, and the script's own is the node.
-# Ends with a non-zero status at the first thing that does not work.
+# With BINNACLE_OLD, the machines run that program until the upgrade. tests/testbed/README.md says what the script needs.
 set -euo pipefail
-step() { printf 'machines: %s (%s s)\n' "$*" "$SECONDS"; }
-
-# shellcheck source=tests/clients/node.sh
-source "$(dirname "$0")/node.sh"
-if [ "${1:-}" != --inside ]; then
-  PATH="${2:+$(realpath "$2"):}$PATH"
-  in_new_machine "$0" "$(realpath "$1")" "$(realpath "${BINNACLE_OLD:-$1}")"
-fi
-
-new=$2 old=$3 node=worker
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
+PATH=${2:+$(realpath "$2"):}$PATH
+new=$(realpath "$1") node=worker
+offer "${BINNACLE_OLD:-$1}" binnacle
 cd "$work"
-fail() { echo "machines: $*" >&2; tail -n 12 logs/*.log >&2 || true; exit 1; }
-# usage: eventually TEXT COMMAND...   Repeats the command until its output has the text, for three minutes at most.
-eventually() {
-  local text=$1 begun=$SECONDS
-  shift
-  until { "$@" 2>&1 </dev/null || true; } >last && grep -qE -- "$text" last; do
-    [ $((SECONDS - begun)) -lt 180 ] || { cat last >&2; fail "$* never printed: $text"; }
-    sleep 0.5
-  done
-}
-# usage: on N COMMAND...   As if it were typed on that machine, in the folder where `up` runs.
-on() { ip netns exec "m$1" env -C "m$1" KUBECONFIG=binnacle-data/admin.kubeconfig "${@:2}"; }
-k() { on "$1" kubectl --request-timeout 10s "${@:2}"; }
+
+# usage: at N COMMAND...   Runs it on that member's host, in the directory where `up` runs.
+at() { on "m$1" env -C "m$1/home" KUBECONFIG=binnacle-data/admin.kubeconfig "${@:2}"; }
+k() { at "$1" kubectl --request-timeout 10s "${@:2}"; }
 servers() { k "$1" get endpointslice kubernetes -o 'jsonpath={range .endpoints[*]}{.addresses[0]}{"\n"}{end}' | sort | paste -sd,; }
 # usage: up N FLAG...   Leaves it running.
-up() { on "$1" binnacle up "${@:2}" >"logs/m$1.log" 2>&1 & }
-ready() { eventually 'Ctrl-C stops' cat "logs/m$1.log"; }
-has_ended() { kill -0 "$1" 2>/dev/null || echo ended; }
-stop() { kill "$1" && eventually ended has_ended "$1"; }
+up() { at "$1" binnacle up "${@:2}" >"m$1.log" 2>&1 & }
+ready() { wait_for_up "m$1.log"; }
 # usage: changes COMMAND...   Waits for another output than it has now.
 changes() {
   local before
@@ -44,33 +26,19 @@ changes() {
   eventually '^differs$' differs "$@"
 }
 
-start_node
-mkdir bin
-ln -s "$old" bin/binnacle
-PATH=$work/bin:$PATH
-ip link add wire type bridge
-# Else it has the lowest address of its ports, which changes when one is cut off.
-ip link set wire address 02:00:00:00:00:09 up
-ip address add 192.168.7.9/24 dev wire
+create_switch 192.168.7.254
+add_node $node 192.168.7.9
 # The fourth and the fifth make another cluster.
-for n in 1 2 3 4 5; do
-  mkdir "m$n"
-  ip netns add "m$n"
-  ip link add "to$n" type veth peer name eth0 netns "m$n"
-  ip link set "to$n" master wire up
-  ip -n "m$n" address add "192.168.7.$n/24" dev eth0
-  ip -n "m$n" link set eth0 up
-  ip -n "m$n" link set lo up
-done
+for n in 1 2 3 4 5; do add_host "m$n" "192.168.7.$n"; done
 
 step "three commands"
 up 1 --advertise 192.168.7.1 --nodes 2
 ready 1
-read -ra join < <(grep 'binnacle up --join' logs/m1.log)
+read -ra join < <(grep 'binnacle up --join' m1.log)
 for n in 2 3; do up "$n" "${join[@]:2}"; done
 for n in 2 3; do ready "$n"; done
-eventually 'leads; 3 of 3 members answer' on 3 binnacle doctor
-eventually 'the clocks of the members agree' on 3 binnacle doctor
+eventually 'leads; 3 of 3 members answer' at 3 binnacle doctor
+eventually 'the clocks of the members agree' at 3 binnacle doctor
 eventually '^192.168.7.1,192.168.7.2,192.168.7.3$' servers 2
 
 step "the store wants a certificate on both of its ports"
@@ -78,37 +46,37 @@ wants_certificates() {
   for port in 2379 2380; do
     bash -c "exec 3<>/dev/tcp/192.168.7.$1/$port" || fail "nothing listens on $port"
     for url in "http://192.168.7.$1" "https://192.168.7.$1" http://127.0.0.1; do
-      ! on "$1" curl -sfk --max-time 10 "$url:$port/version" || fail "$url:$port answers anybody"
+      ! at "$1" curl -sfk --max-time 10 "$url:$port/version" || fail "$url:$port answers anybody"
     done
   done
 }
 wants_certificates 1
 
 step "a certificate is made to end tomorrow"
-pki=m2/binnacle-data/pki/store
+pki=m2/home/binnacle-data/pki/store
 openssl x509 -x509toreq -copy_extensions copyall -in $pki/member.crt -key $pki/member.key 2>/dev/null |
   openssl x509 -req -copy_extensions copyall -CA $pki/ca.crt -CAkey $pki/ca.key -days 1 -out short.crt 2>/dev/null
 mv short.crt $pki/member.crt
 
 step "a kubelet joins through its proxy, and runs a pod"
 configure_node() {
-  script() { on 1 binnacle node-config --dir "$work/node" >node.sh && echo written; }
+  script() { at 1 binnacle node-config --dir "$work/node" >node.sh && echo written; }
   eventually written script
-  sh node.sh >logs/node-config.log
+  on $node sh node.sh >node-config.log
   # The taint keeps the pods of simulated nodes away. The script of this release keeps these lines.
-  grep -q registerWithTaints node/kubelet.yaml || { kubelet_settings; echo 'registerWithTaints: [{key: real, effect: NoSchedule}]'; } >>node/kubelet.yaml
+  grep -q registerWithTaints node/kubelet.yaml || { print_kubelet_settings $node; echo 'registerWithTaints: [{key: real, effect: NoSchedule}]'; } >>node/kubelet.yaml
 }
 start_kubelet() {
-  read -ra kubelet < <(tail -1 logs/node-config.log)
-  "${kubelet[@]}" --cert-dir "$work/node/pki" --node-ip 192.168.7.9 >>logs/kubelet.log 2>&1 &
-  kubelet_pid=$!
+  read -ra kubelet < <(tail -1 node-config.log)
+  on $node sh -c 'echo $$ >kubelet.pid; exec "$@"' - "${kubelet[@]}" \
+    --cert-dir "$work/node/pki" --node-ip 192.168.7.9 >>kubelet.log 2>&1 &
 }
 configure_node
-read -ra proxy < <(grep '^ *binnacle ' logs/node-config.log)
-"${proxy[@]}" >logs/proxy.log 2>&1 &
+read -ra proxy < <(grep '^ *binnacle ' node-config.log)
+on $node "${proxy[@]}" >proxy.log 2>&1 &
 start_kubelet
 eventually "^$node +Ready" k 1 get node $node
-cat >m1/pod.yaml <<END
+cat >m1/home/pod.yaml <<END
 apiVersion: v1
 kind: Pod
 metadata: {name: server}
@@ -117,7 +85,7 @@ spec:
   tolerations: [{operator: Exists}]
   containers:
   - name: server
-    image: $name
+    image: $busybox
     command: [sh, -c, 'cat /proc/sys/kernel/random/uuid >/tmp/index.html; exec httpd -f -p 2580 -h /tmp']
     ports: [{containerPort: 2580}]
 END
@@ -136,14 +104,14 @@ node_works() {
 for lost in 1 2 3; do
   step "machine $lost is cut off"
   other=$((lost % 3 + 1))
-  ip link set "to$lost" nomaster
+  unplug "m$lost"
   eventually 'created|exists' k $other create deployment "web-$lost" --image registry.example/web --replicas 2
   eventually '^2$' k $other get deployment "web-$lost" -o 'jsonpath={.status.readyReplicas}'
   node_works $other
   eventually "^$(printf '192.168.7.%s\n' 1 2 3 | grep -v "$lost\$" | paste -sd,)\$" servers $other
-  eventually "at https://192.168.7.$lost:2380 does not answer" on $other binnacle doctor
-  eventually 'no member leads' on $lost binnacle doctor
-  ip link set "to$lost" master wire
+  eventually "at https://192.168.7.$lost:2380 does not answer" at $other binnacle doctor
+  eventually 'no member leads' at $lost binnacle doctor
+  plug "m$lost"
   eventually '^2$' k $lost get deployment "web-$lost" -o 'jsonpath={.status.readyReplicas}'
 done
 eventually '^192.168.7.1,192.168.7.2,192.168.7.3$' servers 1
@@ -152,36 +120,36 @@ step "the certificate has been renewed"
 eventually 'will not expire' openssl x509 -checkend $((300 * 86400)) -in $pki/member.crt
 
 step "each member is upgraded while a client writes"
-cp m1/binnacle-data/pki/{ca.crt,admin.crt,admin.key} .
+cp m1/home/binnacle-data/pki/{ca.crt,admin.crt,admin.key} .
 # Prints the status of the answer, or of curl.
 write() {
-  curl -s -o /dev/null -w '%{http_code} %{exitcode}' --max-time 10 --cacert ca.crt --cert admin.crt --key admin.key \
+  on $node curl -s -o /dev/null -w '%{http_code} %{exitcode}' --max-time 10 --cacert ca.crt --cert admin.crt --key admin.key \
     --json "{\"metadata\": {\"name\": \"$1\"}}" https://127.0.0.1:6442/api/v1/namespaces/default/configmaps || true
 }
 touch writes
 (for ((count = 1; ; count++)); do echo "configmap/load-$count $(write "load-$count")" >>writes; sleep 0.2; done) &
 load=$!
 acknowledged() { grep -c ' 201 0$' writes; }
-ln -sf "$new" bin/binnacle
+offer "$new" binnacle
 for n in 1 2 3; do
   changes acknowledged
-  stop "$(cat "m$n/binnacle-data/lock")"
+  stop_process "$(cat "m$n/home/binnacle-data/lock")" "m$n"
   changes acknowledged
-  rm "logs/m$n.log"
+  rm "m$n.log"
   up "$n"
   ready "$n"
-  eventually 'leads; 3 of 3 members answer' on "$n" binnacle doctor
+  eventually 'leads; 3 of 3 members answer' at "$n" binnacle doctor
 done
 
 step "doctor names a webhook that does not answer"
-cat >m1/webhook.yaml <<END
+cat >m1/home/webhook.yaml <<END
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: guard}
 webhooks:
 - {name: url.example.com, clientConfig: {url: "https://192.168.7.4:1"}, sideEffects: None, admissionReviewVersions: [v1]}
 - name: service.example.com
-  clientConfig: {service: {namespace: default, name: kubernetes}, caBundle: $(base64 -w0 m1/binnacle-data/pki/ca.crt)}
+  clientConfig: {service: {namespace: default, name: kubernetes}, caBundle: $(base64 -w0 m1/home/binnacle-data/pki/ca.crt)}
   sideEffects: None
   admissionReviewVersions: [v1]
 - name: untrusted.example.com
@@ -190,7 +158,7 @@ webhooks:
   admissionReviewVersions: [v1]
 END
 eventually 'created|unchanged|configured' k 1 apply -f webhook.yaml
-eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' on 1 binnacle doctor
+eventually 'm1 cannot reach the webhook url.example.com: 192.168.7.4:1' at 1 binnacle doctor
 grep -q 'untrusted.example.com: .*certificate' last || fail "a webhook with a wrong certificate counts as reachable"
 ! grep service.example.com last || fail "a Service with a ready endpoint counts as unreachable"
 eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
@@ -198,27 +166,27 @@ eventually 'deleted|NotFound' k 1 delete -f webhook.yaml
 step "the CA and the key of service accounts are rotated, and a member is cut off meanwhile"
 eventually '^ey' k 1 create token default
 token=$(cat last)
-as_account() { on 3 kubectl --request-timeout 10s --kubeconfig /dev/null --server https://192.168.7.3:6443 \
+as_account() { at 3 kubectl --request-timeout 10s --kubeconfig /dev/null --server https://192.168.7.3:6443 \
   --certificate-authority "$work/ca.crt" --token "$token" auth whoami; }
 # The other command waits for the same things.
-on 2 binnacle rotate service-account-key >logs/rotate.log 2>&1 &
+at 2 binnacle rotate service-account-key >rotate.log 2>&1 &
 rotating=$!
-eventually 'rotate ca --finish' on 1 binnacle rotate ca
+eventually 'rotate ca --finish' at 1 binnacle rotate ca
 wait $rotating || true
-eventually 'pods may have tokens of the old key' on 2 binnacle rotate service-account-key
+eventually 'pods may have tokens of the old key' at 2 binnacle rotate service-account-key
 eventually 'system:serviceaccount:default:default' as_account
 changes acknowledged
-stop $load
-eventually "system:node:$node is connected with a certificate of the old CA" on 1 binnacle rotate ca
+stop_process $load
+eventually "system:node:$node is connected with a certificate of the old CA" at 1 binnacle rotate ca
 eventually "^$page" k 2 exec server -- cat /tmp/index.html
 configure_node
-stop $kubelet_pid
+stop_process "$(<kubelet.pid)" $node
 start_kubelet
-ip link set to3 nomaster
-eventually 'A rotation needs every member' on 1 binnacle rotate ca --finish
-ip link set to3 master wire
-eventually '^3/3|no rotation' on 1 binnacle rotate ca --finish
-eventually '^3/3' on 2 binnacle rotate service-account-key --now
+unplug m3
+eventually 'A rotation needs every member' at 1 binnacle rotate ca --finish
+plug m3
+eventually '^3/3|no rotation' at 1 binnacle rotate ca --finish
+eventually '^3/3' at 2 binnacle rotate service-account-key --now
 eventually '^401' write late
 eventually 'Unauthorized' as_account
 node_works 3
@@ -232,10 +200,10 @@ for n in 1 2 3; do eventually '^0$' missing "$n"; done
 step "a member on loopback grows while it runs"
 up 4
 ready 4
-eventually 'binnacle up --join' on 4 binnacle member advertise 192.168.7.4
+eventually 'binnacle up --join' at 4 binnacle member advertise 192.168.7.4
 read -ra join < <(grep 'binnacle up --join' last)
 up 5 "${join[@]:2}"
 ready 5
 eventually '^192.168.7.4,192.168.7.5$' servers 4
 wants_certificates 4
-step "all of it worked"
+finish

@@ -1,18 +1,21 @@
 #!/usr/bin/env python3
 """A real Prometheus scrapes `binnacle up` as kube-prometheus does: monitoring.py BINNACLE PROMETHEUS
 
-It must find the series that those alerts and dashboards read. Needs kubectl, and the default ports.
+It must find the series that those alerts and dashboards read. Needs kubectl.
 """
 
 import json
 import os
 import subprocess
 import sys
-import tempfile
-import time
 import urllib.parse
 import urllib.request
 from pathlib import Path
+
+from testbed import sandbox
+from testbed.checks import finish, record
+from testbed.clusters import start_control_plane
+from testbed.waiting import attempts
 
 PORTS = {"apiserver": 6443, "kube-scheduler": 10259, "kube-controller-manager": 10257}
 CONFIG = "{scheduler: {bind-address: 127.0.0.1}, controllers: {bind-address: 127.0.0.1}}"
@@ -105,31 +108,22 @@ def main() -> None:
         sys.exit(__doc__)
     binnacle, prometheus = map(os.path.abspath, sys.argv[1:])
 
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        os.environ.update(HOME=folder, KUBECONFIG="data/admin.kubeconfig")
-        Path("up.yaml").write_text(CONFIG)
-        up = [binnacle, "up", "--detach", "--dir=data", "--nodes=1", "--config=up.yaml", "--status-page=off"]
-        subprocess.run(up, check=True, stdout=subprocess.DEVNULL)
+    os.chdir(sandbox.enter())
+    os.environ["KUBECONFIG"] = "data/admin.kubeconfig"
+    Path("up.yaml").write_text(CONFIG)
+    start_control_plane(binnacle, Path("data"), "--nodes=1", "--config=up.yaml", "--status-page=off")
+    configure_prometheus()
+    subprocess.Popen([prometheus, "--web.listen-address=127.0.0.1:9090", "--log.level=error"])
+    use_cluster()
 
-        try:
-            configure_prometheus()
-            flags = ["--web.listen-address=127.0.0.1:9090", "--log.level=error", "--storage.tsdb.path=series"]
-            with subprocess.Popen([prometheus, *flags]) as server:
-                try:
-                    use_cluster()
-                    missing, deadline = QUERIES, time.monotonic() + 90
-                    while missing and time.monotonic() < deadline:
-                        kubectl("get pods -A")
-                        time.sleep(1)
-                        missing = [query for query in missing if not has_result(query)]
-                finally:
-                    server.kill()
-        finally:
-            subprocess.run([binnacle, "down"], check=True, stdout=subprocess.DEVNULL)
-
-    print(f"{len(QUERIES) - len(missing)} passed, {len(missing)} failed", *missing, sep="\n")
-    sys.exit(bool(missing))
+    missing = QUERIES
+    for _ in attempts(limit_s=90, pause_s=1):
+        kubectl("get pods -A")
+        if not (missing := [query for query in missing if not has_result(query)]):
+            break
+    for query in QUERIES:
+        record(query, query not in missing)
+    finish()
 
 
 if __name__ == "__main__":

@@ -4,16 +4,12 @@
 # Usage: operations.sh BINNACLE [PORT]. Needs openssl and curl.
 # Ends with a non-zero status at the first command that does not do what the page says.
 set -euo pipefail
-binnacle=$1 port=${2:-22010}
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
+binnacle=$(realpath "$1") port=${2:-22010}
 recovery_page=$(realpath "$(dirname "$0")/../../docs/guides/disaster-recovery.md")
-work=$(mktemp -d "${TMPDIR:-/tmp}/operations.XXXXXX")
 declare -A pids=()
-trap 'for name in "${!pids[@]}"; do kill -9 "${pids[$name]}" 2>/dev/null || true; done; wait 2>/dev/null || true; rm -rf "$work"' EXIT
-fail() { echo "operations: $*" >&2; tail -n 3 "$work"/*.log >&2 || true; exit 1; }
-step() { echo "operations: $*"; }
-# Repeats a command until it succeeds, for some minutes at most.
-until_it_works() { for _ in $(seq 300); do if "$@" >"$work/last" 2>&1; then return; fi; sleep 0.5; done; cat "$work/last" >&2; fail "never worked: $*"; }
-# For `until_it_works`: a change of members whose answer was lost has happened, and would be refused the second time.
+# For `wait_until`: a change of members whose answer was lost has happened, and would be refused the second time.
 listed() { etcdctl member list >"$work/members" && grep -F -- "$1" "$work/members" >/dev/null; }
 is_removed() { if listed "$1, "; then etcdctl member remove "$1" || true; fi; etcdctl member list >"$work/members" && ! grep -F -- "$1, " "$work/members"; }
 is_added() { listed "$2" || etcdctl member add "$1" --peer-urls "$2" --learner; }
@@ -22,8 +18,7 @@ knows() { [ "$(etcdctl --endpoints "$1" get "$2" --print-value-only)" = "$3" ]; 
 member_of() { etcdctl member list | awk -F', ' -v url="$1" '$4 == url {print $1}'; }
 three_members() { etcdctl member list >"$work/members" && [ "$(wc -l <"$work/members")" = 3 ]; }
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=20s
-for name in binnacle etcd etcdctl; do ln -s "$(realpath "$binnacle")" "$work/$name"; done
-export PATH="$work:$PATH"
+offer "$binnacle" binnacle etcd etcdctl
 cd "$work"
 
 client() { echo "https://127.0.0.1:$((port + 2 * ${1#m}))"; }
@@ -68,8 +63,8 @@ initial="m1=$(peer m1),m2=$(peer m2),m3=$(peer m3)"
 for name in m1 m2 m3; do start "$name" new "$initial"; done
 export ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=operator.crt ETCDCTL_KEY=operator.key
 export ETCDCTL_ENDPOINTS="$(client m1),$(client m2),$(client m3)"
-until_it_works etcdctl endpoint health
-until_it_works three_members
+wait_until etcdctl endpoint health
+wait_until three_members
 etcdctl endpoint status -w table >/dev/null
 etcdctl put greeting hello >/dev/null
 
@@ -92,24 +87,24 @@ etcdctl snapshot status backup.db -w table >/dev/null
 step "a member is lost for good, and replaced"
 kill -9 "${pids[m3]}"; wait "${pids[m3]}" 2>/dev/null || true; unset 'pids[m3]'; rm -r m3.data
 export ETCDCTL_ENDPOINTS="$(client m1),$(client m2)"
-until_it_works etcdctl put while-two run
+wait_until etcdctl put while-two run
 lost=$(member_of "$(peer m3)")
-until_it_works is_removed "$lost"
-until_it_works is_added m3 "$(peer m3)"
+wait_until is_removed "$lost"
+wait_until is_added m3 "$(peer m3)"
 start m3 existing "$initial"
 new=$(member_of "$(peer m3)")
-until_it_works is_promoted "$new"
+wait_until is_promoted "$new"
 export ETCDCTL_ENDPOINTS="$(client m1),$(client m2),$(client m3)"
-until_it_works etcdctl endpoint health
-until_it_works knows "$(client m3)" while-two run
-until_it_works three_members
+wait_until etcdctl endpoint health
+wait_until knows "$(client m3)" while-two run
+wait_until three_members
 
 step "a fourth member as a learner, and away again"
-until_it_works is_added m4 "$(peer m4)"
+wait_until is_added m4 "$(peer m4)"
 start m4 existing "$initial,m4=$(peer m4)"
 learns() { etcdctl member list | grep ', started, m4, .*, true$' >/dev/null; }
-until_it_works learns
-until_it_works is_removed "$(member_of "$(peer m4)")"
+wait_until learns
+wait_until is_removed "$(member_of "$(peer m4)")"
 stop m4; rm -r m4.data
 
 step "history is compacted, and every member's file is tidied"
@@ -118,7 +113,7 @@ etcdctl compaction "$revision" >/dev/null
 etcdctl defrag --cluster >/dev/null
 
 step "a full quota, and the way out"
-for name in m1 m2 m3; do stop "$name"; start "$name" new "$initial" --quota-backend-bytes=400000; until_it_works etcdctl endpoint health --cluster; done
+for name in m1 m2 m3; do stop "$name"; start "$name" new "$initial" --quota-backend-bytes=400000; wait_until etcdctl endpoint health --cluster; done
 head -c 150000 /dev/zero | tr '\0' x >value
 filled=
 for n in 1 2 3 4; do etcdctl put "big$n" <value >/dev/null 2>last || filled=yes; done
@@ -128,7 +123,7 @@ etcdctl alarm list | grep NOSPACE >/dev/null || fail "no alarm"
 etcdctl del big --prefix >/dev/null
 revision=$(etcdctl endpoint status -w json | grep -o '"revision":[0-9]*' | head -1 | cut -d: -f2)
 etcdctl compaction "$revision" >/dev/null; etcdctl defrag --cluster >/dev/null; etcdctl alarm disarm >/dev/null
-until_it_works etcdctl put small value
+wait_until etcdctl put small value
 [ -z "$(etcdctl alarm list)" ] || fail "an alarm is left"
 
 step "health and metrics"
@@ -145,7 +140,7 @@ for name in m1 m2 m3; do
   "$binnacle" "${binnacle_restore[@]}" >/dev/null 2>"$name.restore" || { cat "$name.restore" >&2; fail "restore of $name"; }
 done
 for name in m1 m2 m3; do start "$name" existing "$initial"; done
-until_it_works etcdctl endpoint health
+wait_until etcdctl endpoint health
 [ "$(etcdctl get greeting --print-value-only)" = hello ] || fail "the backup has another greeting"
 [ -z "$(etcdctl get while-two)" ] || fail "the backup knows what came later"
 
@@ -154,21 +149,21 @@ etcdctl put after restore >/dev/null
 stop m2
 type_page "Resetting a store member" DATA_DIR m2.data
 start m2 existing "$initial"
-until_it_works knows "$(client m2)" after restore
+wait_until knows "$(client m2)" after restore
 
 step "most members are lost, and the survivor is recovered"
 stop m2
 set_flags m2 new "$initial"
 export ETCDCTL_ENDPOINTS="$(client m1),$(client m3)"
-until_it_works etcdctl endpoint health
+wait_until etcdctl endpoint health
 if type_page "Recovering the store" FLAGS "--yes ${flags[*]}" >last 2>&1; then fail "a cluster that serves was split"; fi
 grep -q 'the cluster lives' last || fail "refused with another text: $(cat last)"
 stop m1; stop m3
 type_page "Recovering the store" FLAGS "--yes ${flags[*]}" >/dev/null
 start m2 new "$initial"
 export ETCDCTL_ENDPOINTS="$(client m2)"
-until_it_works is_added m4 "$(peer m4)"
+wait_until is_added m4 "$(peer m4)"
 start m4 existing "m2=$(peer m2),m4=$(peer m4)"
-until_it_works is_promoted "$(member_of "$(peer m4)")"
-until_it_works knows "$(client m4)" after restore
-echo "operations: all of it worked"
+wait_until is_promoted "$(member_of "$(peer m4)")"
+wait_until knows "$(client m4)" after restore
+finish

@@ -11,11 +11,11 @@ import pathlib
 import re
 import shlex
 import sys
-import tempfile
-import time
 
 import pages
 from guide_sections import read_blocks, read_listing
+from testbed import sandbox
+from testbed.checks import finish, record
 
 # The shell shares the host's file system, so these paths become relative to its working directory.
 SYSTEM_PATHS = re.compile(r"(?<= )(/var/lib|/etc)/")
@@ -66,7 +66,7 @@ def run_quick_start(operator: Operator) -> None:
 def run_migration(operator: Operator) -> None:
     operator.run("etcd >etcd.log 2>&1 &")
     operator.wait_for("etcdctl put greeting hello")
-    operator.run("stop $!")
+    operator.run("stop_process $!")
     operator.follow("moving-from-etcd")
     operator.run("etcdctl get greeting", "hello")
 
@@ -75,7 +75,7 @@ def run_store(operator: Operator) -> None:
     operator.run(f"cat >settings <<'END'\n{read_listing('operations', 'ini')}END")
     operator.follow("operations", before={"endpoint health": "for n in 1 2 3; do start_store $n; done"})
 
-    operator.run("stop $(cat m3.pid); rm -r m3.data")
+    operator.run("stop_process $(cat m3.pid); rm -r m3.data")
     operator.wait_for("etcdctl put greeting hello")
     replacement = {
         "member remove": "OLD_ID=$(find_member_id 3)",
@@ -146,7 +146,9 @@ def run_high_availability(operator: Operator) -> None:
 
     operator.follow("../reference/control-plane", "Connecting etcdctl")
     operator.follow("snapshots", "Saving a snapshot")
-    operator.run("for n in 2 3; do cp snapshot.db ../m$n; done; for n in 1 2 3; do use_machine m$n; stop_member; done")
+    operator.run(
+        "for n in 2 3; do cp snapshot.db $work/m$n/home; done; for n in 1 2 3; do use_machine m$n; stop_member; done"
+    )
     operator.follow("snapshots", "Restoring a control plane")
     operator.run("for n in 1 2 3; do use_machine m$n; binnacle up >up.log 2>&1 & done")
     operator.wait_for("binnacle doctor", "ok ... leads; 3 of 3 members answer")
@@ -167,14 +169,14 @@ def main() -> None:
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= SCENARIOS.keys():
         sys.exit(f"{__doc__}\nScenarios: {', '.join(SCENARIOS)}")
     for name in sys.argv[2:] or SCENARIOS:
-        began = time.monotonic()
-        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as root:
-            shell = pages.Shell(pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(root))
+        with sandbox.create_workspace() as root:
+            shell = pages.Shell(pathlib.Path(sys.argv[1]).resolve(), root)
             try:
                 SCENARIOS[name](Operator(shell))
             finally:
                 shell.end()
-        print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+        record(name)
+    finish()
 
 
 if __name__ == "__main__":

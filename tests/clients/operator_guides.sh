@@ -2,13 +2,14 @@
 # Functions for operator_guides.py, which sources this file in a shell with its own network, mount and PID namespaces.
 
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=20s
-work=$PWD
+source "$(dirname "${BASH_SOURCE[0]}")/../testbed/lib.sh"
+# The parent is the workspace that the hosts share.
+work=${PWD%/*}
 
 etcdctl() { binnacle ctl "$@"; }
 etcdutl() { binnacle utl "$@"; }
 
-stop() { kill "$1" && while kill -0 "$1" 2>/dev/null; do sleep 0.1; done; }
-stop_member() { stop "$(cat binnacle-data/lock)"; }
+stop_member() { stop_process "$(cat binnacle-data/lock)" "${machine:-}"; }
 
 # Usage: start_store N [VARIABLE=VALUE...]. Stands in for systemd, with the guide's settings and a quota that is easy to fill.
 start_store() {
@@ -42,20 +43,10 @@ change_shop() {
     kubectl -n shop patch secret db --patch '{"stringData": {"password": "new"}}'
 }
 
-# Each machine is a directory and a network namespace on a bridge without a route out.
 create_machines() {
-  mount -t tmpfs none /run || return
-  ip link add wire up type bridge
-  for n in 1 2 3; do
-    mkdir "m$n"
-    ip netns add "m$n"
-    ip link add "to$n" type veth peer name eth0 netns "m$n"
-    ip link set "to$n" master wire up
-    ip -n "m$n" address add "192.168.7.$n/24" dev eth0
-    ip -n "m$n" link set eth0 up
-    ip -n "m$n" link set lo up
-  done
-  binnacle() { ip netns exec "$machine" binnacle "$@"; }
+  create_switch 192.168.7.254 || return
+  for n in 1 2 3; do add_host "m$n" "192.168.7.$n" || return; done
+  binnacle() { on "$machine" binnacle "$@"; }
 }
 
-use_machine() { machine=$1 && cd "$work/$1"; }
+use_machine() { machine=$1 && cd "$work/$1/home"; }

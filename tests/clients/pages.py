@@ -24,10 +24,12 @@ import re
 import shlex
 import subprocess
 import sys
-import tempfile
 import textwrap
-import time
 from collections.abc import Callable
+
+from testbed import sandbox
+from testbed.checks import finish, record
+from testbed.waiting import attempts
 
 WAIT_S = 180
 CHECKOUT = pathlib.Path(__file__).resolve().parents[2]
@@ -39,7 +41,6 @@ BLOCK = re.compile(
 FILE = re.compile(
     r"^(?P<indent> *)<!-- file: (?P<path>\S+) -->\n *```\w+\n(?P<content>.*?)^(?P=indent)```$", re.MULTILINE | re.DOTALL
 )
-ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 
 @dataclasses.dataclass
@@ -96,10 +97,10 @@ class Shell:
         environment = {name: value for name, value in os.environ.items() if name not in of_user}
         environment |= {"PATH": f"{root / 'bin'}:{os.environ['PATH']}", "HOME": str(root / "home")}
         self.bash = subprocess.Popen(
-            [*ISOLATED, "bash"], stdin=subprocess.PIPE, cwd=root / "work", env=environment, text=True
+            [sandbox.ISOLATE, "bash"], stdin=subprocess.PIPE, cwd=root / "work", env=environment, text=True
         )
         # Without `set -e`, which would end the shell: a failed command returns from its block.
-        self.send("ip link set lo up; set -o pipefail")
+        self.send("set -o pipefail")
 
     def send(self, line: str) -> None:
         assert self.bash.stdin
@@ -118,11 +119,12 @@ class Shell:
         return output, status
 
     def wait(self, is_done: Callable[[], bool], output: pathlib.Path) -> None:
-        deadline = time.monotonic() + WAIT_S
-        while not is_done():
-            if self.bash.poll() is not None or time.monotonic() > deadline:
-                raise Failed(f"did not finish:\n{output.read_text()}")
-            time.sleep(0.02)
+        for _ in attempts(WAIT_S, pause_s=0.02):
+            if is_done():
+                return
+            if self.bash.poll() is not None:
+                break
+        raise Failed(f"did not finish:\n{output.read_text()}")
 
     def run(self, block: Block) -> None:
         until = block.how.removeprefix("until: ") if block.how.startswith("until: ") else None
@@ -142,14 +144,12 @@ class Shell:
     def run_as_marked(self, block: Block) -> None:
         if block.how not in ("", "eventually") and not block.how.startswith("until: "):
             raise Failed(f"has the unknown comment {block.how!r}")
-        deadline = time.monotonic() + (WAIT_S if block.how == "eventually" else 0)
-        while True:
+        for _ in attempts(WAIT_S if block.how == "eventually" else 0):
             try:
                 return self.run(block)
-            except Failed:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.3)
+            except Failed as failure:
+                last = failure
+        raise last
 
     def end(self) -> None:
         """Also ends all that the page has started, with its namespace of processes."""
@@ -159,11 +159,11 @@ class Shell:
 
 def run_page(binnacle: pathlib.Path, page: pathlib.Path, before: str = "", after: str = "") -> None:
     """`before` and `after` are commands that set up the page's prerequisites and check its results."""
-    found, began = blocks(page.read_text()), time.monotonic()
+    found = blocks(page.read_text())
     if not found:
         sys.exit(f"{page} has no commands to run")
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as root:
-        shell = Shell(binnacle, pathlib.Path(root))
+    with sandbox.create_workspace() as root:
+        shell = Shell(binnacle, root)
         try:
             for block in [Block(0, "", before, ""), *found, Block(0, "", after, "")]:
                 shell.run_as_marked(block)
@@ -171,7 +171,7 @@ def run_page(binnacle: pathlib.Path, page: pathlib.Path, before: str = "", after
             sys.exit(f"{page}:{block.line}: the block {failure}")
         finally:
             shell.end()
-    print(f"{page}: {len(found)} blocks in {time.monotonic() - began:.0f} s")
+    record(f"{page}, {len(found)} blocks")
 
 
 def main() -> None:
@@ -179,6 +179,7 @@ def main() -> None:
         sys.exit(__doc__)
     for page in sys.argv[2:]:
         run_page(pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(page))
+    finish()
 
 
 if __name__ == "__main__":

@@ -1,41 +1,22 @@
 #!/usr/bin/env bash
 # The commands of docs/guides/{backup,restore,history,undelete}.md on a control plane that backs up to a real S3 server, SeaweedFS: history, undelete,
-# restore. Usage: past.sh BINNACLE FOLDER_OF_WEED FOLDER_OF_KUBECTL. Needs root: all of it runs in a network namespace
-# with only loopback, and ends with the script. Ends with a non-zero status at the first thing that does not work.
+# restore. Usage: past.sh BINNACLE FOLDER_OF_WEED FOLDER_OF_KUBECTL.
 set -euo pipefail
-step() { printf 'past: %s (%s s)\n' "$*" "$SECONDS"; }
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
+offer "$1" binnacle
+PATH=$(realpath "$2"):$(realpath "$3"):$PATH
+cd "$work"
 
-if [ "${1:-}" != --inside ]; then
-  work=$(mktemp -d)
-  trap 'rm -rf "$work"' EXIT
-  mkdir "$work/bin"
-  ln -s "$(realpath "$1")" "$work/bin/binnacle"
-  PATH="$work/bin:$(realpath "$2"):$(realpath "$3"):$PATH" unshare --net --pid --fork --kill-child --mount-proc \
-    "$BASH" "$0" --inside "$work"
-  exit
-fi
-
-cd "$2"
-ip link set lo up
-fail() { cat last >&2; echo "past: $*" >&2; tail -n 8 ./*.log >&2 || true; exit 1; }
 printed() { grep -qE -- "$1" last || fail "not printed: $1"; }
 # usage: says TEXT COMMAND...   The command succeeds and prints the text.
 says() { "${@:2}" >last 2>&1 || fail "failed: ${*:2}"; printed "$1"; }
 refuses() { if "${@:2}" >last 2>&1; then fail "succeeded: ${*:2}"; fi; printed "$1"; }
-# usage: eventually TEXT COMMAND...   Repeats the command until its output has the text, for three minutes at most.
-eventually() {
-  local text=$1 begun=$SECONDS
-  shift
-  until { "$@" 2>&1 </dev/null || true; } >last && grep -qE -- "$text" last; do
-    [ $((SECONDS - begun)) -lt 180 ] || fail "$* never printed: $text"
-    sleep 0.5
-  done
-}
 revision() { binnacle ctl get k -w fields | awk '$1 == "\"Revision\"" {print $3}'; }
 has_revision() { curl -s "$ETCDCTL_ENDPOINTS/metrics" | awk -v wanted="$1" '$1 == "binnacle_backup_revision" && $2 >= wanted {print "yes"}'; }
 backed_up() { eventually '^[0-9]+$' revision && eventually yes has_revision "$(grep -Ex '[0-9]+' last)"; }
 field() { kubectl -n shop get "$1" -o "jsonpath={$2}"; }
-export HOME=$PWD KUBECONFIG=$PWD/binnacle-data/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:2379
+export KUBECONFIG=$PWD/binnacle-data/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:2379
 export ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 
 step "an S3 server"
@@ -50,7 +31,7 @@ openssl rand -base64 32 >backup.key
 source=(s3://backups/prod --key-file backup.key)
 binnacle up --nodes 2 --encrypt-secrets --status-page off --backup-to s3://backups/prod --backup-key-file backup.key >up.log 2>&1 &
 up=$!
-eventually 'Ctrl-C stops' cat up.log
+wait_for_up up.log
 backed_up
 kubectl create namespace shop
 eventually default kubectl -n shop get serviceaccount default -o name
@@ -162,7 +143,7 @@ says 'goes on at revision 1000000' binnacle backup restore "${source[@]}" --time
 refuses 'is not empty' binnacle backup restore "${source[@]}" --dir restored
 says 'deployment.apps/web' binnacle up --from s3://backups/prod --from-key-file backup.key --time "$before" -- kubectl -n shop get deployments -o name
 binnacle up --dir restored --status-page off >restored.log 2>&1 &
-eventually 'Ctrl-C stops' cat restored.log
+wait_for_up restored.log
 export KUBECONFIG=old.kubeconfig
 says "^$uid\$" field deployment/web .metadata.uid
 says aHVudGVyMg== field secret/password .data.word
@@ -179,7 +160,7 @@ step "three members of local-cluster"
 binnacle local-cluster --backup-to folder --status-page off --api-ports 7001,7002,7003 --store-ports 7011,7012,7013 \
   --peer-ports 7021,7022,7023 >cluster.log 2>&1 &
 cluster=$!
-eventually 'Ctrl-C stops' cat cluster.log
+wait_for_up cluster.log
 export KUBECONFIG=binnacle-cluster/admin.kubeconfig ETCDCTL_ENDPOINTS=localhost:7011
 eventually 'the last backup is' binnacle doctor
 eventually 'created|exists' kubectl create configmap last-words
@@ -189,4 +170,4 @@ wait "$cluster"
 says 'Start it' binnacle backup restore folder --dir single
 binnacle up --dir single --api 7001 --store 0 --peer 0 --status-page off >single.log 2>&1 &
 eventually configmap/last-words kubectl get configmap last-words -o name
-step "all of it works"
+finish

@@ -14,6 +14,7 @@ import subprocess
 import sys
 
 from pages import CHECKOUT, run_page
+from testbed.checks import finish
 
 FIXTURES = CHECKOUT / "tests/clients/recipes"
 RECIPES = ["prepared-snapshot", "ci", "pytest", "junit", "kubebuilder"]
@@ -57,6 +58,7 @@ def main() -> None:
         prepare = {"kubebuilder": prepare_kubebuilder, "junit": prepare_junit}.get(recipe)
         checks = build_workflow_checks(page.read_text()) if recipe == "ci" else ""
         run_page(binnacle, page, before=prepare(cache) if prepare else "", after=checks + NO_CLUSTER_IS_LEFT)
+    finish()
 
 
 if __name__ == "__main__":

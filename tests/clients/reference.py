@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks that the generated pages of docs/reference say what the program says: reference.py BINNACLE [--write]
 
-Commands and variables come from `--help`, metrics from a running cluster. Needs kubectl, and the default ports.
+Commands and variables come from `--help`, metrics from a running cluster. Needs kubectl.
 """
 
 import difflib
@@ -10,9 +10,11 @@ import pathlib
 import re
 import subprocess
 import sys
-import tempfile
 import urllib.request
 from collections.abc import Iterator
+
+from testbed import sandbox
+from testbed.checks import finish, record
 
 CHECKOUT = pathlib.Path(__file__).resolve().parents[2]
 MARK = "<!-- The rest of this page is written by `tests/clients/reference.py BINNACLE --write`. -->\n"
@@ -99,12 +101,13 @@ def metrics_table(title: str, text: str) -> str:
     return f"\n## {title}\n\n| name | type | tells |\n|---|---|---|\n" + "".join(rows)
 
 
-def stale_lines(name: str, generated: str) -> list[str]:
+def check_page(name: str, generated: str) -> None:
     path = CHECKOUT / "docs/reference" / name
     wanted = path.read_text().partition(MARK)[0] + MARK + generated
     if "--write" in sys.argv:
         path.write_text(wanted)
-    return list(difflib.unified_diff(path.read_text().splitlines(), wanted.splitlines(), name, lineterm="", n=0))
+    stale = list(difflib.unified_diff(path.read_text().splitlines(), wanted.splitlines(), name, lineterm="", n=0))
+    record("\n".join([*stale, name]), not stale)
 
 
 def main() -> None:
@@ -112,18 +115,17 @@ def main() -> None:
         sys.exit(__doc__)
     program = os.path.abspath(sys.argv[1])
 
-    with tempfile.TemporaryDirectory() as folder:
-        search_path = os.environ["PATH"]
-        os.environ.clear()
-        os.environ.update(PATH=search_path, HOME=folder)
-        texts = dict(helps(program))
-        check_examples(program, texts)
-        problems = stale_lines("commands.md", commands(texts)) + stale_lines("variables.md", variables(texts))
-        problems += stale_lines("metrics-list.md", metrics(program, folder))
-
-    problems += [f"variables.md lacks {name}" for name in undocumented_variables()]
-    if problems:
-        sys.exit("\n".join(problems))
+    folder, search_path = str(sandbox.enter()), os.environ["PATH"]
+    os.environ.clear()
+    os.environ.update(PATH=search_path, HOME=folder)
+    texts = dict(helps(program))
+    check_examples(program, texts)
+    check_page("commands.md", commands(texts))
+    check_page("variables.md", variables(texts))
+    check_page("metrics-list.md", metrics(program, folder))
+    for name in undocumented_variables():
+        record(f"variables.md lacks {name}", has_passed=False)
+    finish()
 
 
 if __name__ == "__main__":

@@ -4,26 +4,16 @@
 # Usage: same.sh OURS THEIRS SERVER [PORT], where SERVER is `binnacle store` or `etcd`; OURS and THEIRS are etcdctl.
 # The lines: tests/clients/same.commands. Ends with a non-zero status and a diff at the first difference.
 set -euo pipefail
+source "$(dirname "$0")/../testbed/lib.sh"
+enter_sandbox "$@"
 ours=$(realpath -s "$1") theirs=$(realpath -s "$2") server=$3 port=${4:-21020}
 here=$(cd "$(dirname "$0")" && pwd)
-work=$(mktemp -d "${TMPDIR:-/tmp}/same-clients.XXXXXX")
-pid=
-stop() { if [ -n "$pid" ]; then kill "$pid" && wait "$pid" || true; pid=; fi; }
-trap 'stop; rm -rf "$work"' EXIT
 endpoint=127.0.0.1:$port peer=http://127.0.0.1:$((port + 1))
 
 serve() { # DATA_DIR
   # shellcheck disable=SC2086 # a program and perhaps a subcommand
-  $server --name m1 --data-dir "$1" --listen-client-urls "http://$endpoint" --advertise-client-urls "http://$endpoint" \
-    --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" --initial-cluster "m1=$peer" >"$work/log" 2>&1 &
-  pid=$!
-  for _ in $(seq 150); do
-    if "$theirs" --endpoints "$endpoint" endpoint health >/dev/null 2>&1; then return; fi
-    sleep 0.2
-  done
-  tail -5 "$work/log" >&2
-  echo "same: $server did not start" >&2
-  exit 1
+  start_member m1 "http://$endpoint" "$peer" $server --data-dir "$1"
+  wait_until "$theirs" --endpoints "$endpoint" endpoint health
 }
 
 # What no two runs have in common: ids of leases, times, sizes, positions in the log, and the log lines of etcd's client.
@@ -53,10 +43,8 @@ END
     : >printed # the one of the line before would count until the new process has opened it
     "$@" >printed 2>&1 &
     process=$!
-    for _ in $(seq 300); do
-      if [ "$(wc -l <printed)" -ge "$wanted" ] || ! kill -0 $process 2>/dev/null; then break; fi
-      sleep 0.1
-    done
+    is_complete() { [ "$(wc -l <printed)" -ge "$wanted" ] || ! kill -0 $process; }
+    wait_until is_complete
     kill $process 2>/dev/null || true
     wait $process || echo "ended with $?"
     cat printed
@@ -81,10 +69,11 @@ END
 for client in theirs ours; do
   serve "$work/data-$client"
   through "${!client}" "$work/$client"
-  stop
+  stop_jobs
 done
 if ! diff --text -U4 --label etcdctl --label ours "$work/theirs" "$work/ours"; then
   echo "same: our client prints something else than etcdctl (against $server)" >&2
   exit 1
 fi
-echo "same: $(grep -ac '^code ' "$work/ours") command lines agree (against $server)"
+passed=$(grep -ac '^code ' "$work/ours")
+finish

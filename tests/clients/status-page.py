@@ -13,30 +13,29 @@ import os
 import pathlib
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
-from browser import Browser, until
+from browser import Browser
+from testbed import sandbox
+from testbed.checks import finish, record
+from testbed.clusters import start_control_plane
+from testbed.waiting import wait_until
+
+until = partial(wait_until, limit_s=60)
 
 
 @contextmanager
 def control_plane(binary: str, folder: pathlib.Path, nodes: str) -> Iterator[str]:
     """Runs `binnacle up` and yields the address of its page."""
-    command = [binary, "up", nodes, "--api=0", "--store=0", "--peer=0", "--dir", str(folder)]
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-    assert process.stdout
-    try:
-        for line in process.stdout:
-            if line.startswith("In a browser: "):
-                yield line.removeprefix("In a browser: ").strip()
-                return
-        raise AssertionError("`up` names no page")
-    finally:
-        process.terminate()
-        process.wait()
+    process = start_control_plane(binary, folder, nodes, "--api=0", "--store=0", "--peer=0")
+    link = process.wait_for_match(r"(?<=In a browser: )\S+")
+    assert link, "`up` names no page"
+    yield link
+    process.stop()
 
 
 def kubectl(folder: pathlib.Path, *arguments: str, standard_input: str | None = None) -> str:
@@ -250,25 +249,24 @@ def main() -> None:
     pictures = pathlib.Path(sys.argv[2]) if len(sys.argv) > 2 else None
     if pictures:
         pictures.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        browser, size = Browser(folder / "profile"), int(os.environ.get("STATUS_PAGE_NODES", "120"))
+    folder = sandbox.enter()
+    browser, size = Browser(folder / "profile"), int(os.environ.get("STATUS_PAGE_NODES", "120"))
 
-        def picture(name: str) -> None:
-            if pictures:
-                data = browser.call("Page.captureScreenshot", format="png")["data"]
-                (pictures / f"{name}.png").write_bytes(base64.b64decode(data))
+    def picture(name: str) -> None:
+        if pictures:
+            data = browser.call("Page.captureScreenshot", format="png")["data"]
+            (pictures / f"{name}.png").write_bytes(base64.b64decode(data))
 
-        try:
-            with control_plane(binary, folder / "data", "--nodes=3") as link:
-                check(browser, link, folder / "data", picture)
-                browser.call("Page.navigate", url="about:blank")
-            (folder / "pools.json").write_text(json.dumps(pools(size)))
-            with control_plane(binary, folder / "large", f"--pools={folder / 'pools.json'}") as link:
-                check_at_size(browser, link, folder / "large", picture, size)
-        finally:
-            browser.close()
-    print("the status page shows what the API says; 2 passed, 0 failed")
+    with control_plane(binary, folder / "data", "--nodes=3") as link:
+        check(browser, link, folder / "data", picture)
+        browser.call("Page.navigate", url="about:blank")
+    record("the page shows what the API says")
+
+    (folder / "pools.json").write_text(json.dumps(pools(size)))
+    with control_plane(binary, folder / "large", f"--pools={folder / 'pools.json'}") as link:
+        check_at_size(browser, link, folder / "large", picture, size)
+    record(f"the page is usable with {size} nodes")
+    finish()
 
 
 if __name__ == "__main__":

@@ -15,9 +15,12 @@ import signal
 import struct
 import subprocess
 import sys
-import tempfile
 import termios
-import time
+
+from testbed import sandbox
+from testbed.checks import finish, record
+from testbed.clusters import start_control_plane
+from testbed.waiting import attempts
 
 WAIT_S = 60
 
@@ -31,7 +34,12 @@ class Terminal:
         self.resize(rows, columns)
         self.before = termios.tcgetattr(theirs)
         self.process = subprocess.Popen(
-            command, stdin=theirs, stdout=theirs, stderr=theirs, preexec_fn=self.control, start_new_session=True
+            command,
+            stdin=theirs,
+            stdout=theirs,
+            stderr=theirs,
+            preexec_fn=self.control,  # noqa: PLW1509 (there are no threads)
+            start_new_session=True,
         )
 
     def control(self) -> None:
@@ -50,8 +58,7 @@ class Terminal:
         return re.sub(r"\x1b\[[?\d;]*[A-Za-z]|\r", "", last).split("\n")
 
     def wait_for(self, text: str) -> list[str]:
-        end = time.monotonic() + WAIT_S
-        while time.monotonic() < end:
+        for _ in attempts(WAIT_S):
             self.read()
             if any(text in line for line in self.frame()) and self.output.endswith(b"\x1b[J"):
                 return self.frame()
@@ -64,23 +71,17 @@ class Terminal:
         assert status == 0, f"status {status}"
         assert self.output.endswith(b"\x1b[?25h\x1b[?1049l"), self.output[-80:]
         assert termios.tcgetattr(self.slave) == self.before, "the terminal's modes have changed"
+        record(f"a session that ends with {key!r}")
 
 
 def main() -> None:
     binary = sys.argv[1]
-    with tempfile.TemporaryDirectory() as folder:
-        up = [binary, "up", "--nodes=2", "--api=0", "--store=0", "--peer=0", "--dir", folder]
-        with subprocess.Popen(up, stdout=subprocess.PIPE, text=True) as server:
-            assert server.stdout
-            store = server.stdout.readline().split("store ")[1].strip()
-            for line in server.stdout:
-                if line.startswith("Ctrl-C"):
-                    break
-            try:
-                check(binary, pathlib.Path(folder) / "admin.kubeconfig", store)
-            finally:
-                server.send_signal(signal.SIGTERM)
-    print("top: 1 passed, 0 failed")
+    data = sandbox.enter() / "data"
+    server = start_control_plane(binary, data, "--nodes=2", "--api=0", "--store=0", "--peer=0")
+    store = server.wait_for_match(r"(?m)(?<=store )\S+:\d+$")
+    assert store, server.output()
+    check(binary, data / "admin.kubeconfig", store)
+    finish()
 
 
 def check(binary: str, kubeconfig: pathlib.Path, store: str) -> None:
@@ -93,9 +94,10 @@ def check(binary: str, kubeconfig: pathlib.Path, store: str) -> None:
     top.wait_for("pod default/app is Running")
     top.resize(24, 60)
     top.process.send_signal(signal.SIGWINCH)
-    end = time.monotonic() + WAIT_S
-    while len(top.frame()) != 24 and time.monotonic() < end:
+    for _ in attempts(WAIT_S):
         top.read()
+        if len(top.frame()) == 24:
+            break
     assert len(top.frame()) == 24 and max(map(len, top.frame())) <= 60, top.frame()
     top.end(b"q")
     again = Terminal(command, 30, 100)

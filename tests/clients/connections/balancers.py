@@ -1,6 +1,7 @@
 """Runs Go, Java and Python clients behind the manual's load balancers, on Binnacle and on upstream. See README.md."""
 
 import argparse
+import itertools
 import re
 import shutil
 import subprocess
@@ -11,7 +12,19 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from rig.servers import CHECKOUT, CLIENTS, PATIENCE_S, Process, Rig, Server, format_apiserver_command, isolate, run
+from rig.servers import (
+    CHECKOUT,
+    CLIENTS,
+    PATIENCE_S,
+    Process,
+    Rig,
+    Server,
+    enter_sandbox,
+    format_apiserver_command,
+    run,
+)
+from testbed.checks import finish, record
+from testbed.clusters import format_store_flags
 
 HERE = Path(__file__).resolve().parent
 MEMBERS = ["192.168.7.1", "192.168.7.2", "192.168.7.3"]
@@ -37,10 +50,7 @@ def start_binnacle(rig: Rig, address: str) -> list[Process]:
 def start_upstream(rig: Rig, address: str) -> list[Process]:
     peers = ",".join(f"{member}=http://{member}:2380" for member in MEMBERS)
     client, peer = f"http://{address}:2379", f"http://{address}:2380"
-    store = (
-        f"./etcd --name {address} --initial-cluster {peers} --listen-client-urls {client} "
-        f"--advertise-client-urls {client} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
-    )
+    store = " ".join(["./etcd", *format_store_flags(client, peer, address, peers)])
     api = (
         f"{format_apiserver_command(client)} --bind-address {address} --shutdown-delay-duration 5s "
         "--shutdown-watch-termination-grace-period 5s"
@@ -153,7 +163,7 @@ def main() -> None:
     parser.add_argument("binnacle")
     parser.add_argument("--idle-seconds", type=int, default=FIREWALL_TIMEOUT_S + 10)
     arguments = parser.parse_args()
-    isolate()
+    enter_sandbox()
     for address in [*MEMBERS, *BALANCERS.values()]:
         run(f"ip address add {address}/32 dev lo")
     run("iptables -A INPUT -m conntrack --ctstate INVALID -j DROP")
@@ -161,8 +171,11 @@ def main() -> None:
         Path(f"/proc/sys/net/netfilter/nf_conntrack_tcp_{name}").write_text(str(value))
 
     ours, theirs = (count_errors(program, arguments.idle_seconds) for program in (arguments.binnacle, None))
-    if only_ours := sorted(set(ours) - set(theirs)):
-        sys.exit(f"clients see these errors only with Binnacle: {only_ours}")
+    for language, balancer in itertools.product(PROGRAMS, BALANCERS):
+        name = f"{language}-{balancer}"
+        only_ours = sorted(error for error in ours if error not in theirs and error.split(": ")[1] == name)
+        record(f"{name}, errors only with Binnacle: {only_ours}", not only_ours)
+    finish()
 
 
 if __name__ == "__main__":

@@ -4,14 +4,14 @@ import argparse
 import itertools
 import re
 import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from rig.protocols import Http1, Http2, build_write, measure_until_closed
 from rig.scenarios import LARGE_LIST, QUICK, SLOW, Scenario
-from rig.servers import CONFIG_MAPS, PATIENCE_S, UPSTREAM, Rig, Server, isolate, run, wait_until
+from rig.servers import CONFIG_MAPS, PATIENCE_S, UPSTREAM, Rig, Server, enter_sandbox, run, wait_until
+from testbed.checks import finish, record
 
 RECORDING = Path(__file__).with_name("upstream.txt")
 DIFFERENCES = Path(__file__).with_name("differences.txt")
@@ -122,7 +122,7 @@ def main() -> None:
     target.add_argument("--record", action="store_true", help="run upstream and write upstream.txt")
     parser.add_argument("--slow", action="store_true", help="also wait for the timers, which takes six minutes")
     arguments = parser.parse_args()
-    isolate()
+    enter_sandbox()
 
     results = observe_all(arguments.binnacle, arguments.slow or arguments.record)
     if arguments.record:
@@ -131,11 +131,10 @@ def main() -> None:
         return
 
     expected = read_results(RECORDING) | read_results(DIFFERENCES)
-    failed = [name for name, result in results.items() if not is_same(result, expected[name])]
-    for name in failed:
-        print(f"{name} => {results[name]}, but expected {expected[name]}")
-    print(f"connections: {len(results) - len(failed)} passed, {len(failed)} failed")
-    sys.exit(bool(failed))
+    for name, result in results.items():
+        is_expected = is_same(result, expected[name])
+        record("" if is_expected else f"{name} => {result}, but expected {expected[name]}", is_expected)
+    finish()
 
 
 if __name__ == "__main__":

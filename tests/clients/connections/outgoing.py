@@ -7,7 +7,8 @@ import sys
 
 from rig.protocols import Http1
 from rig.proxy import Proxy
-from rig.servers import ADDRESS, CLIENTS, CONFIG_MAPS, PATIENCE_S, Rig, Server, isolate, run
+from rig.servers import ADDRESS, CLIENTS, CONFIG_MAPS, PATIENCE_S, Rig, Server, enter_sandbox, run
+from testbed.checks import finish, record
 
 PASSWORD = "made@up"
 
@@ -46,6 +47,7 @@ def compare_with_kubectl(rig: Rig, proxy: Proxy, api: Server) -> None:
         commands = [f"{CLIENTS}/kubernetes/bin/kubectl get --raw /version", f"{rig.binnacle} top --once"]
         theirs, ours = (run_client(rig, proxy, f"{command} --kubeconfig kubeconfig", variables) for command in commands)
         assert ours == theirs and ours[0] == succeeds, f"{cluster} {variables}: {ours}, but kubectl {theirs}"
+        record()
 
 
 def compare_with_etcdctl(rig: Rig, proxy: Proxy, store: Server, store_tls: Server, etcdctl: str) -> None:
@@ -59,6 +61,7 @@ def compare_with_etcdctl(rig: Rig, proxy: Proxy, store: Server, store_tls: Serve
         commands = (f"{program} get key --endpoints {endpoint}" for program in (etcdctl, f"{rig.binnacle} ctl"))
         theirs, ours = (run_client(rig, proxy, command, variables) for command in commands)
         assert ours == theirs and ours[0], f"{endpoint} {variables}: {ours}, but etcdctl {theirs}"
+        record()
 
 
 def check_backup(rig: Rig, proxy: Proxy) -> None:
@@ -68,6 +71,7 @@ def check_backup(rig: Rig, proxy: Proxy) -> None:
         variables["AWS_ENDPOINT_URL"] = f"{scheme}://s3.binnacle.test"
         _, requests = run_client(rig, proxy, f"{rig.binnacle} backup list s3://bucket", variables)
         assert requests == {f"{request} ana:{PASSWORD}"}, requests
+        record()
 
 
 def check_apiserver(rig: Rig, proxy: Proxy, store: Server) -> None:
@@ -106,6 +110,7 @@ def check_apiserver(rig: Rig, proxy: Proxy, store: Server) -> None:
         "CONNECT authn.binnacle.test:443 a:b"
     }
     assert proxy.requests == expected, proxy.requests
+    record()
 
 
 def check_members(rig: Rig, proxy: Proxy) -> None:
@@ -119,12 +124,13 @@ def check_members(rig: Rig, proxy: Proxy) -> None:
         )
         assert Server("api", 6443, process, address).wait_until_ready().call("GET", "/binnacle/v1/members") == 200
     assert not proxy.requests, proxy.requests
+    record()
 
 
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit("usage: outgoing.py BINNACLE ETCDCTL")
-    isolate()
+    enter_sandbox()
     rig = Rig(sys.argv[1])
     store, store_tls = rig.start_store()
 
@@ -133,7 +139,7 @@ def main() -> None:
     check_backup(rig, Proxy(rig))
     check_apiserver(rig, Proxy(rig), store)
     check_members(rig, Proxy(rig))
-    print("the proxy carries what it should, and nothing else")
+    finish()
 
 
 if __name__ == "__main__":

@@ -7,7 +7,8 @@ import os
 import sys
 
 from rig.protocols import Http1, build_write
-from rig.servers import CONFIG_MAPS, PATIENCE_S, Rig, Server, isolate, wait_until
+from rig.servers import CONFIG_MAPS, PATIENCE_S, Rig, Server, enter_sandbox, wait_until
+from testbed.checks import finish, record
 
 FILES_MAX = 300
 
@@ -46,14 +47,16 @@ def check_shutdown_delay(api: Server) -> None:
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit("usage: shared_process.py BINNACLE")
-    isolate()
+    enter_sandbox()
     rig = Rig(sys.argv[1])
     rig.shutdown_delay_s = PATIENCE_S
     api = Server("api", 6443, rig.start_member("member", "", f"prlimit --nofile={FILES_MAX}")).wait_until_ready()
 
     check_file_budget(api)
+    record("a member keeps files for its log")
     check_shutdown_delay(api)
-    print("a member keeps files for its log, and serves during its shutdown delay")
+    record("a member serves during its shutdown delay")
+    finish()
 
 
 if __name__ == "__main__":

@@ -5,8 +5,9 @@
 #
 # Builds the suite, etcdctl and etcdutl with Go, runs the tests in a few groups, and compares with common-3.6.expected: a
 # failure that is not listed there ends in status 1, and so does a listed test that passes. The suite has fixed
-# ports, so groups run at the same time only where network namespaces can be made.
+# ports, so each group has its own network namespace.
 set -euo pipefail
+source "$(dirname "$0")/../../testbed/lib.sh"
 self=$(realpath "$0")
 cd "$(dirname "$self")/../../.."
 
@@ -20,7 +21,6 @@ pattern=${1:-.}
 # Runs the tests whose names are in the file $1. The log tells how each ended.
 group() {
   local scratch names module
-  if [ -n "${ISOLATED:-}" ]; then ip link set lo up; fi
   scratch=$(mktemp -d)
   module=$(cat "$folder/module")
   mkdir -p "$scratch/common"
@@ -34,17 +34,9 @@ group() {
 
 run() { # FILE OF NAMES
   rm -f "$folder"/group-*
-  if unshare --net --pid --fork --kill-child --mount-proc ip link set lo up 2>/dev/null; then
-    awk -v groups="$GROUPS_MAX" -v folder="$folder" '{print > (folder "/group-" NR % groups)}' "$1"
-    local part
-    for part in "$folder"/group-?; do
-      ISOLATED=1 unshare --net --pid --fork --kill-child --mount-proc bash "$self" --group "$part" &
-    done
-    wait
-  else
-    cp "$1" "$folder/group-0"
-    bash "$self" --group "$folder/group-0"
-  fi
+  awk -v groups="$GROUPS_MAX" -v folder="$folder" '{print > (folder "/group-" NR % groups)}' "$1"
+  for part in "$folder"/group-?; do "$testbed/isolate" "$self" --group "$part" & done
+  wait
   cat "$folder"/group-*.log | sed -n 's/^--- \(PASS\|SKIP\|FAIL\): \([^ ]*\) .*/\1 \2/p' | sort
 }
 
@@ -77,15 +69,13 @@ run "$folder/tests" >"$folder/results"
 
 passed=$(grep -c '^PASS ' "$folder/results" || true)
 skipped=$(grep -c '^SKIP ' "$folder/results" || true)
-echo "$passed of $(wc -l <"$folder/tests") tests passed, $skipped skip themselves; logs are in $folder"
-status=0
+echo "$skipped of $(wc -l <"$folder/tests") tests skip themselves; logs are in $folder"
 while read -r name; do
   if grep -qE "^(PASS|SKIP) $name\$" "$folder/results"; then
-    if grep -q "^$name " "$expected"; then echo "passes, although listed as a failure: $name"; status=1; fi
+    if grep -q "^$name " "$expected"; then count_failure "passes, although listed as a failure: $name"; fi
   elif ! grep -q "^$name " "$expected"; then
-    echo "unexpected failure: $name"
+    count_failure "$name"
     grep -hE -A12 "^    --- FAIL: $name|_test.go:[0-9]+: *\$" "$folder"/group-*.log | cut -c1-300 | head -30 || true
-    status=1
   fi
 done <"$folder/tests"
-exit "$status"
+finish

@@ -18,6 +18,7 @@ import grpc
 import pyetcd
 from pyetcd import etcdrpc
 from pyetcd.client import Endpoint, MultiEndpointEtcd3Client
+from testbed.waiting import attempts, wait_until
 
 STORES = [url.removeprefix("http://").split(":") for url in os.environ["STORES"].split(",")]
 PROCESSES = [int(os.environ[f"PID{number}"]) for number in range(1, len(STORES) + 1)]
@@ -45,14 +46,12 @@ def equal(name, got, wanted):
 
 def again(work, seconds=20):
     """Repeats until a member answers."""
-    deadline = time.monotonic() + seconds
-    while True:
+    for _ in attempts(seconds, 0.2):
         try:
             return work()
-        except (pyetcd.exceptions.Etcd3Exception, ValueError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.2)
+        except (pyetcd.exceptions.Etcd3Exception, ValueError) as error:
+            last = error
+    raise last
 
 
 def keys():
@@ -114,10 +113,7 @@ def leases_and_locks():
         time.sleep(1)
         lease.refresh()
     equal("refreshed", client.get("l/a")[0], b"x")
-    deadline = time.monotonic() + 15
-    while client.get("l/a")[0] is not None:
-        assert time.monotonic() < deadline, "the lease never ended"
-        time.sleep(0.2)
+    wait_until("the lease expires", lambda: client.get("l/a")[0] is None, 15)
     counter = [0]
     failures = []
 

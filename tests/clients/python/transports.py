@@ -2,12 +2,12 @@
 
 import json
 import ssl
-import time
 import urllib.error
 import urllib.request
 
 import websocket
 from kubernetes import client, config
+from testbed.waiting import wait_until
 
 config.load_kube_config()
 SETTINGS = client.Configuration.get_default_copy()
@@ -60,8 +60,7 @@ def odd_requests():
     spec = {"group": "a.example", "scope": "Namespaced", "names": names, "versions": [version]}
     definition = {"metadata": {"name": "olds.a.example"}, "spec": spec}
     send("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
-    while send("GET", "/apis/a.example/v1/olds", None)[0] != 200:
-        time.sleep(0.1)
+    wait_until("the CRD is served", lambda: send("GET", "/apis/a.example/v1/olds", None)[0] == 200)
 
     for method, path in [
         ("DELETE", f"{MAPS}/a"),

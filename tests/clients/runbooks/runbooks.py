@@ -6,13 +6,14 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from procedures import bitnami, control_planes, etcd_guide, kubernetes_guide, kubespray, startup
 from procedures.site import Site
+from testbed import sandbox
+from testbed.checks import finish, record
 
 MODULES = [startup, etcd_guide, kubernetes_guide, kubespray, bitnami, control_planes]
 PROCEDURES = {
@@ -33,7 +34,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--setup", action="append", choices=SETUPS, help="default: all with --etcd, else binnacle")
     parser.add_argument("--jobs", type=int, default=4, help="procedures at a time (default: 4)")
     parser.add_argument("--report", type=Path, default=Path("target/runbooks"), help="for transcripts and logs")
-    parser.add_argument("--inside", nargs=3, help=argparse.SUPPRESS)
+    parser.add_argument("--inside", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_intermixed_args()
 
     options.setup = options.setup or (list(SETUPS) if options.etcd else ["binnacle"])
@@ -45,38 +46,37 @@ def parse_arguments() -> argparse.Namespace:
     return options
 
 
-def run_inside(options: argparse.Namespace, name: str, setup: str, root: str) -> None:
+def run_inside(options: argparse.Namespace, name: str, setup: str) -> None:
     programs = dict.fromkeys(["binnacle", *SETUPS["etcd"]], options.binnacle)
     programs |= {program: options.etcd / program for program in SETUPS[setup]}
     if kubectl := shutil.which(os.environ.get("KUBECTL", "kubectl")):
         programs["kubectl"] = Path(kubectl)
-    PROCEDURES[name](Site(Path(root), options.report / setup / name, programs, is_etcd=setup == "etcd"))
+    PROCEDURES[name](Site(sandbox.enter(), options.report / setup / name, programs, is_etcd=setup == "etcd"))
 
 
-def run_isolated(options: argparse.Namespace, name: str, setup: str) -> bool:
-    """Runs a procedure in namespaces that have no route out, and whose processes exit with it."""
+def run_isolated(options: argparse.Namespace, name: str, setup: str) -> None:
     began = time.monotonic()
     logs = options.report / setup / name
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
 
-    command = ["unshare", "--net", "--mount-proc", "--pid", "--kill-child", sys.executable, "-uB", *sys.argv]
-    with tempfile.TemporaryDirectory() as root, (logs / "transcript").open("w") as transcript:
-        status = subprocess.call([*command, "--inside", name, setup, root], stdout=transcript, stderr=transcript)
+    command = [*sandbox.PREFIX, sys.executable, "-uB", *sys.argv]
+    with (logs / "transcript").open("w") as transcript:
+        status = subprocess.call([*command, "--inside", name, setup], stdout=transcript, stderr=transcript)
 
     lines = [f"{name} on {setup}: {'FAILED' if status else 'ok'} ({time.monotonic() - began:.0f} s)"]
     if status:
         lines += [f"  | {line}" for line in (logs / "transcript").read_text().splitlines()[-TRANSCRIPT_LINES_SHOWN:]]
         lines += [f"  transcript and logs: {logs}"]
     print("\n".join(lines), flush=True)
-    return status == 0
+    record(has_passed=status == 0)
 
 
-def main() -> int:
+def main() -> None:
     options = parse_arguments()
     if options.inside:
         run_inside(options, *options.inside)
-        return 0
+        return
 
     runs = [
         (name, setup)
@@ -85,10 +85,9 @@ def main() -> int:
         if name.startswith(tuple(options.prefixes)) and (setup != "etcd" or procedure not in control_planes.PROCEDURES)
     ]
     with ThreadPoolExecutor(options.jobs) as pool:
-        results = list(pool.map(lambda run: run_isolated(options, *run), runs))
-    print(f"runbooks: {sum(results)} of {len(results)} ok")
-    return 0 if all(results) else 1
+        list(pool.map(lambda run: run_isolated(options, *run), runs))
+    finish()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -5,13 +5,14 @@ import argparse
 import collections
 import inspect
 import itertools
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from machines import generator, hardware, runner, script, shrink
+from machines import generator, runner, script, shrink
 from machines.outcome import Law
+from testbed import disks
+from testbed.checks import finish, record
 
 TRANSCRIPT_LINES_SHOWN = 25
 
@@ -64,6 +65,7 @@ def run_and_report(options: argparse.Namespace, name: str, text: str) -> runner.
         lines += [f"  | {line}" for line in transcript[-TRANSCRIPT_LINES_SHOWN:]]
         lines += [f"  at `{result.last_step}`: {result.message}", f"  script and logs: {folder}"]
     print("\n".join(lines), flush=True)
+    record(has_passed=result.verdict == "ok")
     return result
 
 
@@ -81,14 +83,14 @@ def shrink_and_report(options: argparse.Namespace, name: str, text: str, failure
     print(f"\n# {folder}/shrunk.drill\n{short}", flush=True)
 
 
-def main() -> int:
+def main() -> None:
     options = parse_arguments()
     scripts = chosen_scripts(options)
     if options.show:
         print("\n".join(f"# {name}\n{text}" for name, text in scripts.items()), end="")
-        return 0
+        return
 
-    if not hardware.has_loop_devices():
+    if not disks.has_loop_devices():
         print("no loop devices: power cuts lose no unsynced data")
     with ThreadPoolExecutor(options.jobs) as pool:
         results = list(pool.map(lambda name: run_and_report(options, name, scripts[name]), scripts))
@@ -99,8 +101,8 @@ def main() -> int:
 
     verdicts = collections.Counter(result.verdict for result in results)
     print("drills:", ", ".join(f"{count} {verdict}" for verdict, count in verdicts.items()))
-    return 0 if set(verdicts) == {"ok"} else 1
+    finish()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

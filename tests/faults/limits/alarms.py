@@ -11,7 +11,9 @@ import shutil
 import subprocess
 import time
 
-from members import Member, isolate, put, require, run_cluster, until
+from members import Member, put, run_cluster, until
+from testbed import sandbox
+from testbed.checks import finish, record, require
 
 # Disk and memory budget in MiB.
 LARGE = (1024, 512)
@@ -50,13 +52,13 @@ def end_small_member(fate: str, small: Member, first: Member, second: Member) ->
     elif fate in ("recovered", "restored"):
         first.kill()
         second.kill()
-        first.flags = [f"--initial-cluster={first.name}={first.peer_url}"]
+        first.cluster = f"{first.name}={first.peer_url}"
         if fate == "recovered":
             first.flags.append("--force-new-cluster")
         else:
             shutil.rmtree(data)
-            restore = ["store", "restore", str(snapshot), f"--data-dir={data}", f"--name={first.name}", *first.flags]
-            restore.append(f"--initial-advertise-peer-urls={first.peer_url}")
+            restore = ["store", "restore", str(snapshot), f"--data-dir={data}", f"--name={first.name}"]
+            restore += [f"--initial-cluster={first.cluster}", f"--initial-advertise-peer-urls={first.peer_url}"]
             subprocess.run([first.program, *restore], check=True, capture_output=True)
         first.start()
 
@@ -80,7 +82,7 @@ def check(program: str, resource: str, fate: str) -> None:
         if (resource, fate) == ("memory", "lost"):
             small.start()
             until("a member that returns raises its alarm again", first.has_alarm)
-    print(f"{resource}, {fate}: passed")
+    record(f"{resource}, {fate}")
 
 
 def main() -> None:
@@ -89,10 +91,11 @@ def main() -> None:
     parser.add_argument("--resources", nargs="+", choices=list(SMALL), default=list(SMALL))
     parser.add_argument("--fates", nargs="+", choices=FATES, default=FATES)
     arguments = parser.parse_args()
-    isolate()
+    sandbox.enter()
 
     for resource, fate in itertools.product(arguments.resources, arguments.fates):
         check(arguments.program, resource, fate)
+    finish()
 
 
 if __name__ == "__main__":

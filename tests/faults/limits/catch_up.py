@@ -9,10 +9,12 @@ import argparse
 import os
 import shutil
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
-from members import MIB, PATIENCE_S, Member, below, isolate, put, require, run_cluster
+from members import MIB, PATIENCE_S, Member, below, put, run_cluster
+from testbed import sandbox
+from testbed.checks import finish, record, require
+from testbed.waiting import wait_until
 
 CAP_MIB = 256
 ROUND_MIB = 32
@@ -30,14 +32,14 @@ def write(leader: Member, total_mib: int, value_bytes: int, overwrites: bool) ->
 
 
 def catch_up(source: str, late: Member, leader: Member, total_mib: int) -> None:
-    revision, began = leader.revision(), time.monotonic()
-    late.start()
-    while (
-        int(late.call("kv/range", below(b"-") | {"serializable": True}).get("header", {}).get("revision", 0)) < revision
-    ):
+    def has_caught_up() -> bool:
         require(late.peak_mib(with_binary=True) < CAP_MIB, f"the member stays below {CAP_MIB} MiB")
-        require(time.monotonic() - began < PATIENCE_S + total_mib, "the member catches up")
-        time.sleep(0.2)
+        header = late.call("kv/range", below(b"-") | {"serializable": True}).get("header", {})
+        return int(header.get("revision", 0)) >= revision
+
+    revision = leader.revision()
+    late.start()
+    wait_until("the member catches up", has_caught_up, PATIENCE_S + total_mib, 0.2)
 
     peaks = [member.peak_mib(with_binary=True) for member in (late, leader)]
     print(f"{total_mib} MiB from {source}: the member took {peaks[0]} MiB, the leader {peaks[1]} MiB")
@@ -46,6 +48,7 @@ def catch_up(source: str, late: Member, leader: Member, total_mib: int) -> None:
     late.revision()
     hashes = {member.insist("maintenance/hashkv", {"revision": revision})["hash"] for member in (late, leader)}
     require(len(hashes) == 1, "both hold the same data")
+    record()
 
 
 def check_logs(program: str, total_mib: int, value_bytes: int) -> None:
@@ -93,7 +96,7 @@ def check_slow_follower(program: str) -> None:
 
         subprocess.run(["tc", "qdisc", "delete", "dev", "lo", "root"], check=True)
         require(slow.revision() == leader.revision(), "the slow follower catches up")
-        print("a slow follower does not fill the leader's disk")
+        record("a slow follower does not fill the leader's disk")
 
 
 def main() -> None:
@@ -102,11 +105,12 @@ def main() -> None:
     parser.add_argument("--mib", type=int, default=2048, help="what is written while the member is down")
     parser.add_argument("--value-bytes", type=int, default=250_000)
     arguments = parser.parse_args()
-    isolate()
+    sandbox.enter()
 
     check_logs(arguments.program, arguments.mib, arguments.value_bytes)
     check_snapshot(arguments.program, arguments.mib, arguments.value_bytes)
     check_slow_follower(arguments.program)
+    finish()
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 
 The laws: no member ends; its memory stays within twice its budget; a lasting refusal comes with the alarm NOSPACE; a
 majority with room serves; docs/guides/store-maintenance.md heals it; no acknowledged write is lost.
-Needs root, and runs in network and mount namespaces of its own.
+Needs root.
 """
 
 import argparse
@@ -12,14 +12,15 @@ import os
 import random
 import signal
 import subprocess
-import sys
 import tempfile
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from members import MIB, Member, Violation, below, isolate, put, require, until
+from members import MIB, Member, below, put, until
+from testbed import sandbox
+from testbed.checks import Violation, finish, record, require
+from testbed.processes import print_logs
 
 STEPS = ["churn", "fill_with_values", "fill_with_keys", "crowd", "snapshot_without_room"]
 REFUSALS = ("database space exceeded", "memory budget exceeded")
@@ -43,8 +44,8 @@ class Drill:
         quota_mib = self.random.choice([40, 2048, 2048])
         cluster = ",".join(f"{member.name}={member.peer_url}" for member in self.members)
         for member in self.members:
-            member.flags = [f"--initial-cluster={cluster}", f"--quota-backend-bytes={quota_mib * MIB}"]
-            member.flags.append(f"--max-request-bytes={3 * MIB}")
+            member.cluster = cluster
+            member.flags = [f"--quota-backend-bytes={quota_mib * MIB}", f"--max-request-bytes={3 * MIB}"]
         sizes = [(member.disk_mib, member.budget_mib) for member in self.members]
         print(f"seed {seed}: quota {quota_mib} MiB, disks and budgets {sizes}")
 
@@ -241,18 +242,14 @@ class Drill:
 
 
 def passes(program: str, seed: int, steps: list[str]) -> bool:
-    began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="limits-") as folder:
         drill = Drill(program, seed, Path(folder))
         try:
             drill.run(steps)
-        except Violation as law:
-            for member in drill.members:
-                print(f"--- {member.name}", *member.log.read_text().splitlines()[-12:], sep="\n")
+        except (Violation, TimeoutError) as law:
+            print_logs(Path(folder))
             print(f"seed {seed} BREAKS: {law}")
             return False
-
-    print(f"seed {seed} passed in {time.monotonic() - began:.0f} s")
     return True
 
 
@@ -262,10 +259,11 @@ def main() -> None:
     parser.add_argument("seeds", type=int, nargs="+")
     parser.add_argument("--steps", nargs="+", choices=STEPS, default=[], help="instead of three that the seed draws")
     arguments = parser.parse_args()
-    isolate()
+    sandbox.enter()
 
-    failed = [seed for seed in arguments.seeds if not passes(arguments.program, seed, arguments.steps)]
-    sys.exit(f"failed seeds: {failed}" if failed else 0)
+    for seed in arguments.seeds:
+        record(f"seed {seed}", passes(arguments.program, seed, arguments.steps))
+    finish()
 
 
 if __name__ == "__main__":

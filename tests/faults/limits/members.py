@@ -5,35 +5,25 @@ import http.client
 import json
 import os
 import shutil
-import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
+
+from testbed.checks import Violation, require
+from testbed.clusters import format_store_flags
+from testbed.processes import Process, call, print_logs
+from testbed.waiting import attempts, wait_until
 
 MIB = 1 << 20
 PATIENCE_S = 90
 Json = dict[str, Any]
-
-
-class Violation(Exception):
-    """The store broke a law."""
-
-
-def require(holds: object, law: str) -> None:
-    if not holds:
-        raise Violation(law)
-
-
-def until(law: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        require(time.monotonic() < deadline, law)
-        time.sleep(0.05)
+# The pauses are fixed because some conditions also generate the load.
+until = partial(wait_until, limit_s=PATIENCE_S, pause_s=0.05)
 
 
 def encoded(data: bytes) -> str:
@@ -42,14 +32,6 @@ def encoded(data: bytes) -> str:
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Json:
     return {"key": encoded(key), "value": encoded(value), "lease": lease}
-
-
-def isolate() -> None:
-    """Runs this script again in network and mount namespaces of its own, unless it is in them."""
-    if "LIMITS_ISOLATED" not in os.environ:
-        os.environ["LIMITS_ISOLATED"] = "1"
-        os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, "-Bu", *sys.argv])
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 def below(prefix: bytes) -> Json:
@@ -64,7 +46,8 @@ class Member:
     disk_mib: int
     budget_mib: int
     flags: list[str] = field(default_factory=list)
-    process: subprocess.Popen[bytes] | None = None
+    cluster: str = ""
+    process: Process | None = None
 
     @property
     def name(self) -> str:
@@ -84,25 +67,20 @@ class Member:
 
     def mount(self) -> None:
         self.disk.mkdir()
-        subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={self.disk_mib}m", "small", self.disk], check=True)
+        call("mount", "-t", "tmpfs", "-o", f"size={self.disk_mib}m", "small", self.disk)
 
     def unmount(self) -> None:
         self.kill()
-        subprocess.run(["umount", self.disk], check=True)
+        call("umount", self.disk)
 
     def start(self) -> None:
-        url = f"http://127.0.0.1:{self.port}"
-        command = [self.program, "store", f"--name={self.name}", f"--data-dir={self.disk}/data", *self.flags]
-        command += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
-        command += [f"--listen-peer-urls={self.peer_url}", f"--initial-advertise-peer-urls={self.peer_url}"]
-        command += [f"--memory-budget-bytes={self.budget_mib * MIB}"]
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+        flags = format_store_flags(f"http://127.0.0.1:{self.port}", self.peer_url, self.name, self.cluster)
+        flags += [f"--data-dir={self.disk}/data", f"--memory-budget-bytes={self.budget_mib * MIB}"]
+        self.process = Process([self.program, "store", *flags, *self.flags], self.log)
 
     def kill(self) -> None:
         if self.process:
             self.process.kill()
-            self.process.wait()
         self.process = None
 
     def signal(self, number: int) -> None:
@@ -110,7 +88,7 @@ class Member:
         self.process.send_signal(number)
 
     def check_alive(self) -> None:
-        require(not self.process or self.process.poll() is None, f"{self.name} does not end")
+        require(not self.process or self.process.is_running(), f"{self.name} does not end")
 
     def peak_mib(self, with_binary: bool = False) -> int:
         """By default without the pages of the program, which the kernel can drop."""
@@ -149,13 +127,11 @@ class Member:
 
     def insist(self, path: str, body: Json | None = None, done_if: str | None = None) -> Json:
         """Repeats a call through elections. The error `done_if` means that an earlier attempt took effect."""
-        deadline = time.monotonic() + PATIENCE_S
-        while reason := (answer := self.call(path, body)).get("failed"):
-            if done_if and done_if in reason:
-                break
-            require(time.monotonic() < deadline, f"{self.name} answers {path}, not with: {reason}")
-            time.sleep(0.05)
-        return answer
+        for _ in attempts(PATIENCE_S, 0.05):
+            reason = (answer := self.call(path, body)).get("failed")
+            if not reason or (done_if and done_if in reason):
+                return answer
+        raise Violation(f"{self.name} answers {path}, not with: {reason}")
 
     def errors(self) -> str:
         return " ".join(self.insist("maintenance/status").get("errors", []))
@@ -182,16 +158,15 @@ def run_cluster(program: str, sizes_mib: list[tuple[int, int]], *flags: str) -> 
         peers = ",".join(f"{member.name}={member.peer_url}" for member in members)
         try:
             for member in members:
-                member.flags = [f"--initial-cluster={peers}", *flags]
+                member.cluster, member.flags = peers, list(flags)
                 if member.disk_mib:
                     member.mount()
                 member.start()
             for member in members:
                 member.insist("kv/put", put(b"ready", b""))
             yield members
-        except Violation:
-            for member in members:
-                print(f"--- {member.name}", *member.log.read_text().splitlines()[-12:], sep="\n")
+        except (Violation, TimeoutError):
+            print_logs(Path(folder))
             raise
         finally:
             for member in members:

@@ -17,8 +17,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from member import Keys, Member, encoded, set_clock
-from seeds import main, must, require, run, until
+from seeds import main, must, run, until
 from targets import Bucket, Share
+from testbed.checks import require
 
 EPISODES = 4
 # A time is exact to a tenth of a second. The rest is for a busy machine.

@@ -18,7 +18,8 @@ from typing import ClassVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from member import Member, encoded, set_clock
-from seeds import main, must, require
+from seeds import main, must
+from testbed.checks import require
 
 ADDRESS = "https://127.0.0.1:9000"
 ROLE = {"AccessKeyId": "of-role", "SecretAccessKey": "s", "Token": "t", "Expiration": "2099-01-01T00:00:00Z"}

@@ -7,7 +7,8 @@ from collections import Counter
 from pathlib import Path
 
 from member import Member, encoded, set_clock
-from seeds import main, must, require
+from seeds import main, must
+from testbed.checks import require
 
 CASES = ["beside a running original", "beside a stopped original", "on another machine", "moved", "rebooted"]
 TARGET = "--backup-to=backup"

@@ -5,14 +5,16 @@ import http.client
 import json
 import os
 import ssl
-import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from seeds import must, require, until
+from seeds import must
+from testbed.checks import require
+from testbed.clusters import start_control_plane
 
 Json = dict[str, Any]
 COLLECTIONS = {
@@ -36,9 +38,9 @@ def kubectl(line: str, *more: str, objects: list[Json] | None = None) -> str:
 
 class Cluster:
     def __init__(self, program: str, *flags: str) -> None:
-        self.command = [program, "up", "--dir=cluster", "--nodes=2", "--status-page=off", *flags]
+        self.start = partial(start_control_plane, program, Path("cluster"), "--nodes=2", "--status-page=off", *flags)
         os.environ["KUBECONFIG"] = os.path.abspath("cluster/admin.kubeconfig")
-        self.start()
+        self.process = self.start()
 
         config = json.loads(must("kubectl", "config", "view", "--raw", "--minify", "--flatten", "-o", "json"))
         user, server = config["users"][0]["user"], config["clusters"][0]["cluster"]
@@ -50,16 +52,10 @@ class Cluster:
         self.tls.load_cert_chain("admin.pem")
         self.connection = http.client.HTTPSConnection(self.url.removeprefix("https://"), context=self.tls)
 
-    def start(self) -> None:
-        with open("up.log", "w") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
-        until("the start", lambda: "Ctrl-C" in Path("up.log").read_text())
-
     def restart(self) -> None:
         self.connection.close()
-        self.process.terminate()
-        self.process.wait()
-        self.start()
+        self.process.stop()
+        self.process = self.start()
 
     def get(self, path: str) -> Json:
         try:

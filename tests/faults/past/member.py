@@ -6,12 +6,12 @@ import json
 import os
 import re
 import signal
-import subprocess
 import urllib.request
 from pathlib import Path
 from typing import Any
 
 from seeds import until
+from testbed.processes import Process
 
 Keys = dict[str, str]
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
@@ -38,14 +38,12 @@ class Member:
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         }
 
-        with open(f"{port}.log", "a") as log:
-            command = [program, "store", f"--data-dir={folder}", "--log-level=warn", *urls, peer, *flags]
-            self.process = subprocess.Popen(command, stderr=log, env=os.environ | clock)
-        until("the start", self.revision)
+        command = [program, "store", f"--data-dir={folder}", "--log-level=warn", *urls, peer, *flags]
+        self.process = Process(command, Path(f"{port}.log"), env=os.environ | clock)
+        until("the start", self.revision, pause_s=0.1)
 
     def stop(self, how: signal.Signals) -> None:
-        self.process.send_signal(how)
-        self.process.wait()
+        self.process.stop(how)
 
     def call(self, path: str, **body: object) -> Any:
         with urllib.request.urlopen(f"{self.url}/v3/{path}", json.dumps(body).encode(), timeout=60) as answer:
@@ -59,7 +57,7 @@ class Member:
         return {base64.b64decode(kv["key"]).decode(): base64.b64decode(kv["value"]).decode() for kv in found}
 
     def wait_for_backup(self, revision: int) -> None:
-        until(f"the backup has revision {revision}", lambda: self.backup()["revision"] >= revision)
+        until(f"the backup has revision {revision}", lambda: self.backup()["revision"] >= revision, pause_s=0.1)
 
     def backup(self) -> dict[str, float]:
         """Its metrics, without the prefix."""

@@ -11,7 +11,8 @@ from contextlib import suppress
 
 from cluster import Cluster, kubectl
 from incidents import Incident
-from seeds import must, require, run, until
+from seeds import must, run, until
+from testbed.checks import require
 
 
 def create_tenant() -> None:

@@ -1,39 +1,23 @@
-"""Runs the seeds of a generator, each in a folder and in namespaces of its own, without a route out."""
+"""Runs the seeds of a generator, each in its own sandbox."""
 
 import argparse
 import os
 import subprocess
 import sys
-import tempfile
-import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
+
+from testbed import sandbox
+from testbed.checks import Violation, finish, record, require
+from testbed.processes import print_logs
+from testbed.waiting import wait_until
 
 # Runs one seed with the program, and counts what it has checked.
 Generator = Callable[[str, int, Counter[str]], None]
-
-
-class Violation(Exception):
-    pass
-
-
-def require(is_true: object, text: str) -> None:
-    if not is_true:
-        raise Violation(text)
-
-
-def until(what: str, is_done: Callable[[], object], patience_s: float = 90, pause_s: float = 0.1) -> None:
-    deadline = time.monotonic() + patience_s
-    while True:
-        try:
-            if is_done():
-                return
-        except OSError:
-            pass
-        require(time.monotonic() < deadline, f"never: {what}")
-        time.sleep(pause_s)
+until = partial(wait_until, limit_s=90, ignoring=(OSError,))
 
 
 def run(*words: object, stdin: str = "") -> tuple[bool, str]:
@@ -50,28 +34,23 @@ def must(*words: object, stdin: str = "") -> str:
 
 
 def inside(generator: Generator, program: str, seed: int) -> None:
-    must("ip", "link", "set", "lo", "up")
-    os.environ.update(HOME=os.getcwd())
+    os.chdir(sandbox.enter())
     counts: Counter[str] = Counter()
     try:
         generator(program, seed, counts)
     except (Violation, OSError) as violation:
-        for log in sorted(Path().glob("*.log")):
-            print(f"--- {log}", *log.read_text().splitlines()[-15:], sep="\n")
+        print_logs(Path())
         sys.exit(f"VIOLATION: {violation}")
     print(*counts.elements(), sep=",")
 
 
 def outside(program: str, seed: int) -> Counter[str]:
-    isolated = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    command = [*isolated, sys.executable, "-u", os.path.abspath(sys.argv[0]), program, str(seed), "--inside"]
-    with tempfile.TemporaryDirectory() as folder:
-        has_passed, output = run("env", "--chdir", folder, *command)
-
+    has_passed, output = run(*sandbox.PREFIX, sys.executable, "-u", sys.argv[0], program, seed, "--inside")
+    record(has_passed=has_passed)
     if has_passed:
-        return Counter([*filter(None, output.splitlines()[-1].split(",")), "passed"])
+        return Counter(filter(None, output.splitlines()[-1].split(",")))
     print(f"=== seed {seed}\n{output}", flush=True)
-    return Counter(["failed"])
+    return Counter()
 
 
 def main(generator: Generator, description: str | None) -> None:
@@ -89,7 +68,5 @@ def main(generator: Generator, description: str | None) -> None:
     with ThreadPoolExecutor(options.jobs) as pool:
         seeds = range(int(first), int(last or first) + 1)
         total: Counter[str] = sum(pool.map(lambda seed: outside(options.program, seed), seeds), Counter())
-    passed, failed = total.pop("passed", 0), total.pop("failed", 0)
     print(", ".join(f"{what}: {count}" for what, count in sorted(total.items())))
-    print(f"{passed} passed, {failed} failed")
-    sys.exit(failed > 0)
+    finish()

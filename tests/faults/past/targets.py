@@ -76,7 +76,7 @@ class Bucket:
 
         flags = "-dir=s3 -ip=127.0.0.1 -s3 -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.minFreeSpace=0"
         self.server = subprocess.Popen([weed, "server", *flags.split()], stderr=subprocess.DEVNULL)
-        until("a bucket", lambda: run(*self.curl("", "-X", "PUT"))[0], 180)
+        until("a bucket", lambda: run(*self.curl("", "-X", "PUT"))[0], limit_s=180)
 
     def curl(self, path: str, *flags: str) -> list[str]:
         signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "tester:only-for-this-test"]

@@ -17,7 +17,8 @@ import manifests
 import reverts
 from cluster import Cluster, Json, kubectl
 from incidents import INCIDENTS, Incident
-from seeds import main, must, require, run, until
+from seeds import main, must, run, until
+from testbed.checks import require
 
 KINDS = "all,configmaps,secrets,serviceaccounts,roles,rolebindings,networkpolicies,poddisruptionbudgets,widgets"
 

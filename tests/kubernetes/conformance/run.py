@@ -6,10 +6,8 @@ import os
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "nodes"))
-
 from e2e import cluster, suite
-from testbed import host
+from testbed import network, sandbox
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -29,24 +27,23 @@ def options() -> argparse.Namespace:
     parser.add_argument("--simulated", action="store_true", help="only the tests of simulated.txt, on simulated nodes")
     parser.add_argument("--processes", type=int, default=8, help="tests at a time, 350 MB each; default: %(default)s")
     parser.add_argument("--out", type=absolute, default=HERE.parents[2] / "target/conformance", help="logs and results")
-    parser.add_argument("--inside", type=absolute, help=argparse.SUPPRESS)
     return parser.parse_args()
 
 
 def main() -> int:
     asked = options()
-    if not asked.inside:
-        missing = host.missing([] if asked.simulated else cluster.NEEDED_BY_NODES)
-        if missing:
-            sys.exit(f"this machine lacks: {', '.join(missing)}")
-        return host.run_isolated([sys.executable, *sys.argv, "--inside"])
+    # Kubernetes deletes a hostPath volume only if it is below /tmp.
+    os.environ["TMPDIR"] = "/tmp"
+    # `kubectl explain` looks a short name up before it refreshes its cache, so it would miss one that a test has added.
+    os.environ["KUBECACHEDIR"] = os.devnull
+    work = sandbox.enter(*([] if asked.simulated else cluster.NEEDED_BY_NODES))
 
     asked.out.mkdir(parents=True, exist_ok=True)
     os.environ["PATH"] = f"{asked.programs}:{os.environ['PATH']}"
-    host.prepare(asked.inside)
+    network.create_switch(work)
     known = suite.Known.read(HERE / "known.json")
     results = suite.Results(asked.out / ("simulated.json" if asked.simulated else "results.json"))
-    listed = suite.names(asked.programs, asked.inside)
+    listed = suite.names(asked.programs, work)
     if gone := known.names() - {name for names in listed.values() for name in names}:
         sys.exit(f"known.json lists tests that do not exist: {sorted(gone)}")
     chosen = suite.matching(listed[asked.suite], [asked.focus])
@@ -56,7 +53,7 @@ def main() -> int:
         sys.exit("no test matches")
     due = [name for name in chosen if name not in known.skipped and not (asked.failed and results.settled(name))]
     if due:
-        paths = cluster.Paths(asked.binnacle, asked.programs, asked.sources, asked.inside, asked.out)
+        paths = cluster.Paths(asked.binnacle, asked.programs, asked.sources, work, asked.out)
         processes = cluster.start(paths, asked.simulated)
         results.record(due, suite.run(paths, due, asked.processes))
         processes.require_running()

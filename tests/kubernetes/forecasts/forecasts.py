@@ -16,7 +16,8 @@ sys.path.append(str(Path(__file__).parents[2] / "faults" / "past"))
 
 from planes import Plane
 from scenes import NEW_IMAGE, ZONE, Builder, Json, node, thing
-from seeds import main, must, require, run, until
+from seeds import main, must, run, until
+from testbed.checks import require
 
 PODS = "/api/v1/namespaces/default/pods"
 # Longer than the scheduler's backoff, the period of an autoscaler, and the first pauses of a Job.
@@ -64,7 +65,7 @@ class Run:
             taints = [taint for it in self.plane.items("/api/v1/nodes") for taint in it["spec"].get("taints", [])]
             return all(taint["key"] == "special" for taint in taints)
 
-        until("the nodes are ready", are_nodes_open, patience_s=180, pause_s=0.3)
+        until("the nodes are ready", are_nodes_open, limit_s=180)
         must("kubectl", "apply", "--validate=false", "-f-", stdin=listed(scene.workloads))
 
         def is_decided(pods: list[Json]) -> bool:
@@ -129,7 +130,7 @@ class Run:
         elif scene.mode == "zone":
             until("the loss is noticed", lambda: not any(map(is_ready, on_lost_nodes())), pause_s=1)
         elif scene.mode == "deleted":
-            until("the pods are collected", lambda: not any(map(is_active, on_lost_nodes())), 180, pause_s=2)
+            until("the pods are collected", lambda: not any(map(is_active, on_lost_nodes())), limit_s=180, pause_s=2)
         else:
             self.is_applied, _ = run("kubectl", "apply", "--validate=false", "-f-", stdin=listed(scene.file))
 

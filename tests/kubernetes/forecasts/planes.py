@@ -5,13 +5,14 @@ import http.client
 import json
 import os
 import ssl
-import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
 from scenes import Json
 from seeds import must, until
+from testbed.clusters import write_kubeconfig
+from testbed.processes import Process
 
 # Nodes are found lost in seconds, not in a minute.
 QUICK = {"node-monitor-grace-period": "14s", "node-monitor-period": "1s", "node-eviction-rate": 10}
@@ -30,7 +31,7 @@ NEW_KEY = """
 
 def start(name: str, *words: str) -> None:
     """The process ends with the namespace of the seed."""
-    subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=Path(f"{name}.log").open("w"))  # noqa: SIM115
+    Process(words, Path(f"{name}.log"))
 
 
 class Plane:
@@ -54,20 +55,12 @@ class Plane:
         Path("tokens").write_text("admin,admin,1,system:masters\n")
         authority = base64.b64encode(Path("server.crt").read_bytes()).decode()
         cluster = {"server": "https://127.0.0.1:6443", "certificate-authority-data": authority}
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "clusters": [{"name": "real", "cluster": cluster}],
-            "users": [{"name": "admin", "user": {"token": "admin"}}],
-            "contexts": [{"name": "real", "context": {"cluster": "real", "user": "admin"}}],
-            "current-context": "real",
-        }
-        Path("kubeconfig").write_text(json.dumps(config))
+        write_kubeconfig(Path("kubeconfig"), cluster)
         os.environ["KUBECONFIG"] = os.path.abspath("kubeconfig")
 
         start("store", self.program, "store", "--data-dir=data", "--unsafe-no-fsync")
         start("kube-apiserver", f"{folder}/kube-apiserver", *API_SERVER.split())
-        until("the API server is ready", lambda: self.call("/readyz")[0] == 200, patience_s=180, pause_s=0.5)
+        until("the API server is ready", lambda: self.call("/readyz")[0] == 200, limit_s=180)
 
     def start_controllers(self) -> None:
         """Call it when the nodes exist, or the simulator would make `node-1`."""

@@ -2,15 +2,15 @@
 """Compares whole clusters of our program with one of the real programs: every object of every kind, and every path.
 
 It compares after the start, after an installation, after ours have taken over from the real programs, and after the
-way back. It needs kubectl and openssl, and uses the default ports: give it a network namespace of its own.
+way back. It needs kubectl and openssl.
 """
 
 import argparse
 import json
+import os
 import pathlib
 import re
 import shutil
-import sys
 import tempfile
 from collections.abc import Iterator
 
@@ -18,6 +18,8 @@ from compare.cluster import Cluster, Programs, prepare, running_cluster
 from compare.contents import differences, settled_contents
 from compare.servers import programs
 from compare.values import Json
+from testbed import sandbox
+from testbed.checks import finish, record
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -77,33 +79,34 @@ def run_ours(real: Programs, manifests: list[pathlib.Path], work: pathlib.Path) 
     return contents
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binnacle", type=pathlib.Path)
     parser.add_argument("manifests", type=pathlib.Path, nargs="*", help="further files or folders to apply, in order")
     parser.add_argument("--keep", type=pathlib.Path, help="keeps logs and data, and the real contents for the next run")
     asked = parser.parse_args()
+    # The sandbox has another home directory.
+    os.environ["BINNACLE_UPSTREAM"] = str(programs().parent)
+    temporary = sandbox.enter()
 
-    with tempfile.TemporaryDirectory() as temporary:
-        work = (asked.keep or pathlib.Path(temporary)).resolve()
-        work.mkdir(exist_ok=True)
-        real = Programs(programs() / "etcd", programs(), asked.binnacle.resolve())
-        manifests = [each.resolve() for each in asked.manifests]
-        expected = run_real(real, manifests, work)
-        found = run_ours(real, manifests, work)
+    work = (asked.keep or temporary).resolve()
+    work.mkdir(exist_ok=True)
+    real = Programs(programs() / "etcd", programs(), asked.binnacle.resolve())
+    manifests = [each.resolve() for each in asked.manifests]
+    expected = run_real(real, manifests, work)
+    found = run_ours(real, manifests, work)
 
     known = json.loads((HERE / "known-of-clusters.json").read_text())
     patterns = [pattern for entry in known for pattern in entry["lines"]]
-    failures = 0
     for stage, contents in expected.items():
         lines = [f"{stage}: {line}" for line in differences(contents, found[stage])]
         unlisted = [line for line in lines if not any(re.search(pattern, line) for pattern in patterns)]
         for line in unlisted:
             print(line[:400])
         print(f"{stage}: {len(contents)} objects and paths, {len(lines)} differences, {len(unlisted)} not listed")
-        failures += len(unlisted)
-    return int(failures > 0)
+        record(has_passed=not unlisted)
+    finish()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -9,15 +9,16 @@ import base64
 import itertools
 import json
 import subprocess
-import sys
 import traceback
 from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlencode
 
-from compare.mixed import ENCRYPTED, ApiServer, Testbed, kill, open_testbed, wait_until
+from compare.mixed import ENCRYPTED, ApiServer, Servers, open_servers
 from compare.servers import ADMIN, APPLY, MERGE, Request
 from compare.values import Json
+from testbed.checks import finish, record
+from testbed.waiting import wait_until
 
 # Go escapes some of these characters in JSON, and other encoders do not.
 TEXT = 'a && b <c >d "\\/ \u00e9\u2028\u2029\U0001f600\b\f\x01\x7f'
@@ -54,7 +55,7 @@ class Side:
 
 @dataclass(frozen=True)
 class Sides:
-    testbed: Testbed
+    servers: Servers
     new: Side
     old: Side
     upstream: Side
@@ -64,7 +65,7 @@ class Sides:
 
     def kubectl(self, side: Side, command: str, body: Json = None) -> str:
         words = [str(self.upstream.binary / "kubectl"), f"--kubeconfig={side.api.kubeconfig}"]
-        words += [f"--cache-dir={self.testbed.work}/cache", *command.split()]
+        words += [f"--cache-dir={self.servers.work}/cache", *command.split()]
         done = subprocess.run(words, input=json.dumps(body), capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"kubectl {command} on {side.name}: {done.stderr}"
         return done.stdout
@@ -114,9 +115,9 @@ def check_continue_tokens(sides: Sides) -> None:
 def check_tokens_of_expired_lists(sides: Sides) -> None:
     path = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/roles"
     whole = sides.new.api.call("GET", path)
-    sides.testbed.compact(3)
+    sides.servers.compact(3)
     # A server that started on the empty store still has revision 1 in its cache.
-    sides = replace(sides, upstream=replace(sides.upstream, api=sides.testbed.start_api_server(sides.upstream.binary)))
+    sides = replace(sides, upstream=replace(sides.upstream, api=sides.servers.start_api_server(sides.upstream.binary)))
     token = json.dumps({"v": "meta.k8s.io/v1", "rv": 1, "start": whole["items"][1]["metadata"]["name"] + "\0"})
     for writer, reader in sides.both_ways():
         expired = writer.api.send(
@@ -125,7 +126,7 @@ def check_tokens_of_expired_lists(sides: Sides) -> None:
         assert_equal(expired.code, 410, writer.name)
         rest = reader.api.call("GET", path, **{"continue": expired.body["metadata"]["continue"]})
         assert_equal(list_uids(rest), list_uids(whole)[2:], writer.name)
-    kill(sides.upstream.api.process)
+    sides.upstream.api.process.kill()
 
 
 def check_resource_versions_and_encrypted_values(sides: Sides) -> None:
@@ -296,7 +297,7 @@ def check_signatures_and_attachment_names(sides: Sides) -> None:
         metadata = {"name": "legacy", "annotations": {"kubernetes.io/service-account.name": "legacy"}}
         api.call("POST", f"{CORE}/secrets", {"metadata": metadata, "type": "kubernetes.io/service-account-token"})
         names = "bootstrapsigner,serviceaccount-token,persistentvolume-binder,attachdetach"
-        with sides.testbed.run_controllers(writer.binary, writer.api, names):
+        with sides.servers.run_controllers(writer.binary, writer.api, names):
             wait_until("cluster-info is signed", lambda: len(api.call("GET", f"{info}/cluster-info")["data"]) == 2)
             wait_until("the Secret has a token", lambda: api.call("GET", f"{CORE}/secrets/legacy").get("data"))
             wait_until("the volume is attached", lambda: api.call("GET", attachments)["items"])
@@ -352,7 +353,7 @@ def hand_over(sides: Sides, first: tuple[Side, Side], second: tuple[Side, Side])
     namespace = "-".join(side.name for side in (*first, *second))
     names, (controllers, server) = "daemonset,statefulset,deployment,replicaset", first
     workloads = Workloads(sides, namespace, server)
-    with sides.testbed.run_controllers(controllers.binary, server.api, names):
+    with sides.servers.run_controllers(controllers.binary, server.api, names):
         workloads.sync(server)
         wait_until("the pods exist", lambda: len(workloads.list_dependents()[0]) == 3)
     before = workloads.list_dependents()
@@ -360,7 +361,7 @@ def hand_over(sides: Sides, first: tuple[Side, Side], second: tuple[Side, Side])
     controllers, server = second
     if (first[1], server) == (sides.old, sides.upstream):
         sides.kubectl(sides.new, f"-n {namespace} annotate controllerrevisions --all rewritten=true")
-    with sides.testbed.run_controllers(controllers.binary, server.api, names):
+    with sides.servers.run_controllers(controllers.binary, server.api, names):
         workloads.sync(server)
         assert_equal(workloads.list_dependents(), before, namespace)
         # kube-apiserver keeps the bytes that the previous release has sent to it.
@@ -379,7 +380,7 @@ def hand_over(sides: Sides, first: tuple[Side, Side], second: tuple[Side, Side])
 
 def check_revisions_and_template_hashes(sides: Sides) -> None:
     new, old, upstream = sides.new, sides.old, sides.upstream
-    api = sides.testbed.start_api_server(new.binary, "--storage-media-type=application/vnd.kubernetes.protobuf")
+    api = sides.servers.start_api_server(new.binary, "--storage-media-type=application/vnd.kubernetes.protobuf")
     for first, second in [
         ((old, old), (new, new)),
         ((old, old), (upstream, new)),
@@ -394,7 +395,7 @@ def check_revisions_and_template_hashes(sides: Sides) -> None:
         ((upstream, upstream), (upstream, new)),
     ]:
         hand_over(sides, first, second)
-    kill(api.process)
+    api.process.kill()
 
 
 def main() -> None:
@@ -408,24 +409,23 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=checks, default=list(checks))
     arguments = vars(parser.parse_args())
 
-    failures = 0
-    with open_testbed() as testbed:
-        testbed.start_store(arguments["new"])
+    with open_servers() as servers:
+        servers.start_store(arguments["new"])
         started = {
-            name: Side(name, arguments[name], testbed.start_api_server(arguments[name]))
+            name: Side(name, arguments[name], servers.start_api_server(arguments[name]))
             for name in ("upstream", "new", "old")
         }
-        sides = Sides(testbed, **started)
+        sides = Sides(servers, **started)
         annotations = {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}
         sides.new.api.call("POST", "/api/v1/nodes", {"metadata": {"name": "node", "annotations": annotations}})
         for name in arguments["only"]:
             try:
                 checks[name](sides)
-                print(f"ok {name}", flush=True)
+                record(name)
             except (AssertionError, TimeoutError, KeyError):
-                failures += 1
-                print(f"FAILED {name}\n{traceback.format_exc()}", flush=True)
-    sys.exit(1 if failures else 0)
+                traceback.print_exc()
+                record(name, has_passed=False)
+    finish()
 
 
 if __name__ == "__main__":

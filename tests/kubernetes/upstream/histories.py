@@ -11,7 +11,8 @@ import sys
 import tempfile
 
 from compare.coverage import blocks, report_statements
-from compare.servers import ADMIN, RELEASE, Request, Server, Setup, free_port, programs, real_server, running
+from compare.servers import ADMIN, RELEASE, Request, Server, Setup, programs, real_server, running
+from testbed.clusters import free_port
 
 RELEASES = {"1.36": RELEASE, "1.37": "1.37.3"}
 COUNTS = "counts-of-histories"

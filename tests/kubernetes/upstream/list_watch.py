@@ -20,9 +20,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlencode
 
-from compare.mixed import ApiServer, Testbed, kill, open_testbed
+from compare.mixed import ApiServer, Servers, open_servers
 from compare.servers import ADMIN, Request, Server
 from compare.values import Json
+from testbed.checks import finish, record
 
 # One name is a prefix of the others, and "-" sorts before "/" in keys.
 NAMESPACES = ["a", "a-b", "ab"]
@@ -97,15 +98,15 @@ class Webhook(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def define_kinds(testbed: Testbed, server: ApiServer) -> None:
+def define_kinds(servers: Servers, server: ApiServer) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(testbed.work / "crt", testbed.work / "key")
+    context.load_cert_chain(servers.work / "crt", servers.work / "key")
     listener = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Webhook)
     listener.socket.listen(128)
     listener.socket = context.wrap_socket(listener.socket, server_side=True)
     threading.Thread(target=listener.serve_forever, daemon=True).start()
 
-    bundle = base64.b64encode((testbed.work / "crt").read_bytes()).decode()
+    bundle = base64.b64encode((servers.work / "crt").read_bytes()).decode()
     client = {"url": f"https://127.0.0.1:{listener.server_port}", "caBundle": bundle}
     fields = {"type": "object", "properties": {name: {"type": "string"} for name in ("place", "version")}}
     schema = {"openAPIV3Schema": {"type": "object", "properties": {"spec": fields}}}
@@ -306,23 +307,23 @@ class Informer:
                 self.check_event(line)
 
 
-def run_seed(testbed: Testbed, arguments: argparse.Namespace, seed: int) -> None:
+def run_seed(servers: Servers, arguments: argparse.Namespace, seed: int) -> None:
     rng, store_binary = random.Random(seed), arguments.etcd or arguments.binnacle
-    store = testbed.start_store(store_binary)
-    server = testbed.start_api_server(arguments.binnacle)
+    store = servers.start_store(store_binary)
+    server = servers.start_api_server(arguments.binnacle)
     for name in NAMESPACES:
         server.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-    define_kinds(testbed, server)
+    define_kinds(servers, server)
 
     cluster = Cluster(server, rng)
     informers: list[Informer] = []
     for number in range(arguments.rounds):
         if number > 0:
             if rng.random() < 0.3:
-                kill(store)
-                store = testbed.start_store(store_binary)
+                store.kill()
+                store = servers.start_store(store_binary)
             media_type = rng.choice(["application/json", "application/vnd.kubernetes.protobuf"])
-            cluster.server = testbed.start_api_server(arguments.binnacle, f"--storage-media-type={media_type}")
+            cluster.server = servers.start_api_server(arguments.binnacle, f"--storage-media-type={media_type}")
             informers = [informer for informer in informers if not informer.is_expired and rng.random() < 0.5]
             for informer in informers:
                 informer.connect()
@@ -334,7 +335,7 @@ def run_seed(testbed: Testbed, arguments: argparse.Namespace, seed: int) -> None
             oldest = max(cluster.first, cluster.compacted)
             if number > 0 and step == compaction_step:
                 cluster.compacted = oldest = rng.randint(oldest + 1, (oldest + cluster.revision) // 2)
-                testbed.compact(oldest)
+                servers.compact(oldest)
             revision = rng.choice([oldest + rng.randint(-1, 1), rng.randint(oldest, cluster.revision)])
             informers.append(Informer(cluster, cluster.choose_query(), revision, rng.random() < 0.3))
 
@@ -347,7 +348,7 @@ def run_seed(testbed: Testbed, arguments: argparse.Namespace, seed: int) -> None
 
         for informer in informers:
             informer.catch_up()
-        kill(cluster.server.process)
+        cluster.server.process.kill()
         for informer in informers:
             informer.drain()
     print(f"seed {seed}:", ", ".join(f"{count} {name}" for name, count in sorted(cluster.counts.items())), flush=True)
@@ -362,8 +363,10 @@ def main() -> None:
     parser.add_argument("--large-writes", type=int, default=32, help="changes of 1 MB that overflow the watch cache")
     arguments = parser.parse_args()
     for seed in arguments.seeds:
-        with open_testbed() as testbed:
-            run_seed(testbed, arguments, seed)
+        with open_servers() as servers:
+            run_seed(servers, arguments, seed)
+        record()
+    finish()
 
 
 if __name__ == "__main__":

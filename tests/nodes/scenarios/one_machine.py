@@ -6,7 +6,10 @@ import signal
 
 from guide_sections import read_blocks
 from testbed import images
-from testbed.machine import CONTAINERD_SETTINGS, NODE, Machine, Process
+from testbed.checks import require
+from testbed.containers import start_containerd
+from testbed.machine import NODE, Machine
+from testbed.processes import Process
 
 from .site import (
     Site,
@@ -16,7 +19,6 @@ from .site import (
     invitation,
     ready,
     refusal,
-    require,
     require_output,
     run_block,
     run_pod,
@@ -71,16 +73,16 @@ def run(site: Site) -> None:
 def checks_change_nothing(site: Site, machine: Machine) -> None:
     site.step("all that is missing is named, and nothing changes")
     before = machine.type(FOOTPRINT)
-    hide = (
-        "for name in $(type -aP kubelet runc); do mount --bind /dev/null $name; done; mount -t tmpfs none /usr/lib/cni"
-    )
+    hidden = " ".join(machine.type("type -aP kubelet runc | xargs realpath | sort -u").split())
+    machine.type(f"for name in {hidden}; do mount --bind /dev/null $name; done; mount -t tmpfs none /usr/lib/cni")
     taken = machine.start("busybox httpd -f -p 10250", "port")
     eventually(machine, "ss -ltn", ":10250")
     machine.type("ip address add 10.244.7.1/24 dev eth0; mkdir -p /var/lib/kubelet/pods/a")
 
     expected = ["missing: kubelet", "https://dl.k8s.io/", "apt-get install containernetworking-plugins runc"]
     expected += ["port 10250 is taken", "10.244.7.0/24 of eth0 overlaps 10.244.0.0/16", "another kubelet has pods"]
-    refusal(machine, f"unshare --mount bash -c '{hide}; binnacle up --with-node'", *expected)
+    refusal(machine, "binnacle up --with-node", *expected)
+    machine.type(f"umount {hidden} /usr/lib/cni")
     refusal(machine, "binnacle node", "this machine is no node yet")
 
     taken.stop()
@@ -172,14 +174,6 @@ def second_node(site: Site, member: Machine) -> None:
     require_same(second, before)
     member.type("kubectl delete node second")
     eventually(member, "! ip route | grep 'proto 98' | grep via")
-
-
-def start_containerd(machine: Machine) -> None:
-    settings = f'version = 2\ndisabled_plugins = ["io.containerd.internal.v1.opt"]\n{CONTAINERD_SETTINGS}'
-    settings += f'sandbox_image = "{images.PAUSE}"\ncni = {{bin_dir = "/usr/lib/cni"}}\n'
-    machine.type(f"cat >containerd.toml <<'END'\n{settings}END")
-    machine.start("containerd --config containerd.toml", "containerd")
-    eventually(machine, "ctr plugins list", r"grpc.v1 +cri .* ok")
 
 
 def restart(machine: Machine, node: Process, by: signal.Signals, command: str) -> Process:

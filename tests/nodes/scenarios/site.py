@@ -7,8 +7,11 @@ import shutil
 import time
 
 from pages import Block, missing_line
-from testbed import host, images
-from testbed.machine import NODE, Machine, Process
+from testbed import images, network
+from testbed.checks import record, require
+from testbed.machine import NODE, Machine
+from testbed.processes import Process
+from testbed.waiting import attempts
 
 PATIENCE_S = 100
 
@@ -22,11 +25,12 @@ class Site:
         self.began = time.monotonic()
 
     def step(self, text: str) -> None:
+        record()
         print(f"{self.logs.name}: {text} ({time.monotonic() - self.began:.0f} s)", flush=True)
 
     def bare_machine(self, name: str, *addresses: str) -> Machine:
         own = addresses or (f"10.123.0.{11 + len(self.machines)}/24",)
-        self.machines.append(Machine(name, self.work, self.logs, host.BRIDGE, *own))
+        self.machines.append(Machine(name, self.work, self.logs, network.BRIDGE, *own))
         return self.machines[-1]
 
     def machine(self, name: str, *addresses: str) -> Machine:
@@ -50,20 +54,13 @@ def require_output(block: Block, output: str) -> None:
     require(missing is None, f"`{block.commands}` did not print {missing!r}:\n{output}")
 
 
-def require(holds: object, otherwise: str) -> None:
-    if not holds:
-        raise AssertionError(otherwise)
-
-
 def eventually(machine: Machine, script: str, pattern: str = "") -> str:
     """Repeats the script until its output matches; without a pattern, until it succeeds."""
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
+    for _ in attempts(PATIENCE_S):
         ended = machine.attempt(script)
         if re.search(pattern, ended.stdout, re.MULTILINE) if pattern else ended.returncode == 0:
             return ended.stdout
-        require(time.monotonic() < deadline, f"on {machine.name}, `{script}` never gave {pattern!r}:\n{ended.stdout}")
-        time.sleep(0.5)
+    raise AssertionError(f"on {machine.name}, `{script}` never gave {pattern!r}:\n{ended.stdout}")
 
 
 def refusal(machine: Machine, script: str, *texts: str) -> None:

@@ -3,9 +3,10 @@
 import re
 import time
 
+from testbed.checks import require
 from testbed.machine import Machine
 
-from .site import Site, ask, doctor_is_content, eventually, invitation, lease_is_renewed, ready, require, run_pod, serve
+from .site import Site, ask, doctor_is_content, eventually, invitation, lease_is_renewed, ready, run_pod, serve
 
 # A line for each request, each with a lookup of the name.
 PROBE = "while sleep 0.5; do timeout 5 wget -qO- web || echo failed; done"

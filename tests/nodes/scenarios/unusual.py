@@ -3,8 +3,10 @@
 import json
 
 from guide_sections import read_listing
-from testbed import host
+from testbed.checks import require
 from testbed.machine import NODE, Machine
+from testbed.network import ADDRESS, BRIDGE
+from testbed.processes import call
 
 from .site import (
     Site,
@@ -15,7 +17,6 @@ from .site import (
     lease_is_renewed,
     ready,
     refusal,
-    require,
     run_pod,
     serve,
 )
@@ -25,9 +26,9 @@ def other_network(site: Site) -> None:
     site.step("nodes with a router between them are told so")
     near = site.machine("near")
     far = site.machine("far", "10.124.0.12/24")
-    host.call("ip", "address", "add", "10.124.0.1/24", "dev", host.BRIDGE)
-    host.call("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
-    near.type(f"ip route add default via {host.ADDRESS}")
+    call("ip", "address", "add", "10.124.0.1/24", "dev", BRIDGE)
+    call("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+    near.type(f"ip route add default via {ADDRESS}")
     far.type("ip route add default via 10.124.0.1")
 
     member = ready(near, "binnacle up --with-node")

@@ -9,6 +9,8 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from testbed.waiting import attempts
+
 from .protocols import (
     DATA,
     END_STREAM,
@@ -206,11 +208,10 @@ def vanish(server: Server) -> str:
     began = time.monotonic()
     time.sleep(2)
     run(f"iptables -w -A INPUT -p tcp --sport {server.port} --dport {client.socket.getsockname()[1]} -j DROP")
-    while find_socket(server, client.socket):
-        if time.monotonic() - began > OBSERVED_S + 30:
-            return "not noticed"
-        time.sleep(2)
-    return f"noticed after {time.monotonic() - began:.0f} s"
+    for _ in attempts(OBSERVED_S + 28, pause_s=2):
+        if not find_socket(server, client.socket):
+            return f"noticed after {time.monotonic() - began:.0f} s"
+    return "not noticed"
 
 
 API, TLS, ALL = ["api"], ["api", "store-tls"], ["api", "store", "store-tls"]

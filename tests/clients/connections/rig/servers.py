@@ -1,4 +1,4 @@
-"""Starts etcd and kube-apiserver, or Binnacle under their names, in a network namespace of the test's own."""
+"""Starts etcd and kube-apiserver, or Binnacle under their names."""
 
 import atexit
 import contextlib
@@ -8,17 +8,16 @@ import itertools
 import json
 import os
 import re
-import shutil
-import signal
 import socket
 import ssl
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
+
+from testbed import clusters, processes, sandbox, waiting
 
 CHECKOUT = Path(__file__).resolve().parents[4]
 CLIENTS = CHECKOUT / "target/clients"
@@ -29,31 +28,16 @@ PATIENCE_S = 120
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 PORTS = itertools.count(20000)
 Process = subprocess.Popen[bytes]
+wait_until = partial(waiting.wait_until, limit_s=PATIENCE_S, pause_s=0.1, ignoring=(OSError, http.client.HTTPException))
 
 
-def isolate() -> None:
-    """Runs this script again in a network without a route out, unless it is there already."""
-    if "CONNECTIONS_ISOLATED" not in os.environ:
-        variables = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        command = ["unshare", "--net", sys.executable, "-Bu", *sys.argv]
-        os.execvpe("unshare", command, variables | {"CONNECTIONS_ISOLATED": "1"})
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    run("ip link set lo up")
+def enter_sandbox() -> None:
+    sandbox.enter()
     run(f"ip address add {ADDRESS}/24 dev lo")
 
 
 def run(command: str) -> str:
     return subprocess.run(command.split(), check=True, capture_output=True, text=True).stdout
-
-
-def wait_until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if holds():
-                return
-        time.sleep(0.1)
-    raise AssertionError(f"timed out waiting until {what}")
 
 
 def make_context(*protocols: str) -> ssl.SSLContext:
@@ -115,23 +99,13 @@ class Rig:
         )
 
     def start(self, name: str, command: str, **variables: str) -> Process:
-        with (self.directory / f"{name}.log").open("a") as log:
-            process = subprocess.Popen(
-                command.split(), stdout=log, stderr=log, cwd=self.directory, env=self.variables | variables
-            )
+        log = self.directory / f"{name}.log"
+        process = processes.Process(command.split(), log, cwd=self.directory, env=self.variables | variables).entry
         self.processes.append(process)
         return process
 
     def write_kubeconfig(self, name: str, cluster: dict[str, Any]) -> None:
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "test",
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "clusters": [{"name": "test", "cluster": {"certificate-authority": "crt"} | cluster}],
-            "users": [{"name": "test", "user": {"token": "admin"}}],
-        }
-        (self.directory / name).write_text(json.dumps(config))
+        clusters.write_kubeconfig(self.directory / name, {"certificate-authority": "crt"} | cluster)
 
     def read_log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()
@@ -171,9 +145,7 @@ class Rig:
             process.kill()
             process.wait()
         if hasattr(sys, "last_value"):
-            for log in self.directory.glob("*.log"):
-                print(f"--- {log.name}", *log.read_text().splitlines()[-8:], sep="\n")
-        shutil.rmtree(self.directory, ignore_errors=True)
+            processes.print_logs(self.directory)
 
 
 def format_apiserver_command(stores: str) -> str:

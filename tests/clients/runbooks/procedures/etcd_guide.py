@@ -86,7 +86,7 @@ def add_learner_and_remove_it(site: Site) -> None:
     third.start_etcd()
     restarted = third.process
     assert "permanently removed from the cluster" in third.wait_for_exit()
-    assert restarted and restarted.returncode == (0 if site.is_etcd else 1)
+    assert restarted and restarted.entry.returncode == (0 if site.is_etcd else 1)
     check_cluster([first, second])
 
 

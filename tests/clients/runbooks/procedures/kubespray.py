@@ -4,9 +4,7 @@ import json
 import re
 import socket
 
-from machines.outcome import PATIENCE_S
-
-from .site import Host, Site, check_cluster, list_endpoints, list_peers
+from .site import PATIENCE_S, Host, Site, check_cluster, list_endpoints, list_peers
 
 HEALTH_CHECK = "etcdctl endpoint --cluster status; etcdctl endpoint --cluster health"
 SETTINGS = {

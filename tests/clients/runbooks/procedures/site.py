@@ -6,22 +6,26 @@ import re
 import subprocess
 from pathlib import Path
 
-from machines import hardware
-from machines.outcome import PATIENCE_S, attempts
+from testbed import disks, network, sandbox
+from testbed.machine import Machine
+from testbed.processes import Process
+from testbed.waiting import attempts
 
+PATIENCE_S = 120
 READY = "ready to serve client requests"
 
 
 class Site:
     def __init__(self, root: Path, logs: Path, programs: dict[str, Path], is_etcd: bool) -> None:
-        hardware.prepare(root)
+        disks.keep_in_memory(root)
+        network.create_switch(root)
+        (root / "hosts").write_text("127.0.0.1 localhost\n")
         self.root = root
         self.logs = logs
         self.is_etcd = is_etcd
 
-        (root / "bin").mkdir()
         for name, path in programs.items():
-            (root / "bin" / name).symlink_to(path.resolve(strict=True))
+            sandbox.offer(path, root, name)
 
     def create_hosts(self, count: int, tls: bool = False) -> list["Host"]:
         hosts = [Host(self, number) for number in range(1, count + 1)]
@@ -40,14 +44,16 @@ class Host:
         self.name = f"m{number}"
         self.address = f"192.168.7.{number}"
         self.scheme = "http"
-        self.port = hardware.Port(site.root, self.name, self.address)
-        self.home = site.root / self.name
-        self.home.mkdir()
-        self.env = {"HOME": str(self.home), "PATH": f"{site.root}/bin:{os.environ['PATH']}"}
+        machine = Machine(self.name, site.root, site.logs, network.BRIDGE, f"{self.address}/24")
+        machine.share_hosts_file()
+        self.home = site.root / "storage" / self.name
+        self.home.mkdir(parents=True)
+        self.bash = [*machine.prefix, "env", "-C", self.home, "bash", "-eo", "pipefail", "-c"]
+        self.env = {"HOME": str(self.home), "PATH": os.environ["PATH"]}
 
         self.log = site.logs / f"{self.name}.log"
         self.log_offset = 0
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
 
     @property
     def client_url(self) -> str:
@@ -71,16 +77,8 @@ class Host:
         self.env |= {"ETCDCTL_CERT": "own.crt", "ETCDCTL_KEY": "own.key", "ETCDCTL_CACERT": "../ca.crt"}
 
     def attempt(self, line: str) -> subprocess.CompletedProcess[str]:
-        command = [*self.port.prefix, "bash", "-eo", "pipefail", "-c", line]
         done = subprocess.run(
-            command,
-            cwd=self.home,
-            env=self.env,
-            input="",
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-            check=False,
+            [*self.bash, line], env=self.env, input="", capture_output=True, text=True, timeout=PATIENCE_S, check=False
         )
         print(f"{self.name}$ {line} -> {done.returncode}\n{done.stdout}{done.stderr}".rstrip())
         return done
@@ -91,7 +89,7 @@ class Host:
         return done.stdout.strip()
 
     def retry(self, line: str) -> str:
-        for _ in attempts():
+        for _ in attempts(PATIENCE_S):
             if (done := self.attempt(line)).returncode == 0:
                 return done.stdout.strip()
             assert not self.has_exited(), f"{self.name} has exited: {self.read_log()[-500:]}"
@@ -104,17 +102,12 @@ class Host:
     def start(self, line: str) -> None:
         assert self.process is None
         print(f"{self.name}$ {line} &")
-        with self.log.open("ab") as log:
-            self.log_offset = log.tell()
-            command = [*self.port.prefix, "bash", "-c", f"exec {line}"]
-            self.process = subprocess.Popen(
-                command, cwd=self.home, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+        self.process = Process([*self.bash, f"exec {line}"], self.log, env=self.env)
+        self.log_offset = self.process.offset
 
     def stop(self) -> None:
         if self.process:
-            self.process.terminate()
-            self.process.wait(PATIENCE_S)
+            self.process.stop(limit_s=PATIENCE_S)
         self.process = None
 
     def kill(self) -> None:
@@ -123,12 +116,12 @@ class Host:
         self.stop()
 
     def has_exited(self) -> bool:
-        return self.process is not None and self.process.poll() is not None
+        return self.process is not None and not self.process.is_running()
 
     def wait_for_exit(self) -> str:
         """Returns the server's output."""
         assert self.process
-        self.process.wait(PATIENCE_S)
+        self.process.entry.wait(PATIENCE_S)
         self.process = None
         return self.read_log()
 
@@ -138,13 +131,8 @@ class Host:
 
     def wait_for_log(self, pattern: str) -> str | None:
         """Returns the match, or None if the server exits without one."""
-        for _ in attempts(0.05):
-            has_exited = self.has_exited()
-            if found := re.search(pattern, self.read_log()):
-                return found[0]
-            if has_exited:
-                return None
-        raise AssertionError(f"{self.name} does not log: {pattern}")
+        assert self.process
+        return self.process.wait_for_match(pattern, PATIENCE_S)
 
     def start_etcd(self, flags: str = "") -> None:
         self.start(

@@ -3,5 +3,4 @@
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "nodes"))
 sys.path.append(str(Path(__file__).resolve().parents[3] / "clients"))

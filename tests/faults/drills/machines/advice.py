@@ -10,10 +10,11 @@ import shlex
 import time
 from pathlib import Path
 
+from testbed.processes import call
+
 from . import laws, node
 from .cluster import Cluster, serves
 from .expectations import settle
-from .hardware import run
 from .machine import History, Machine, note
 from .operations import join, type_invitation
 from .outcome import PATIENCE_S, Broken, Law, attempts
@@ -46,7 +47,7 @@ class Advice:
 def heal(cluster: Cluster, *wanted: Machine) -> None:
     """Plugs all cables in, and follows advice until the cluster is sound. Then those that are no members join."""
     for machine in cluster.machines.values():
-        machine.port.set_plugged(True)
+        machine.host.set_plugged(True)
     follow_until_sound(cluster)
 
     if not all(machine.is_member for machine in wanted):
@@ -164,7 +165,7 @@ def take_out(flag: str, file: Path) -> None:
     for flags in sections.values():
         flags.pop(flag, None)
     file.write_text(json.dumps(sections))
-    run("sync", file)
+    call("sync", file)
 
 
 def type_command(cluster: Cluster, place: Machine, subject: Machine, words: list[str]) -> bool:

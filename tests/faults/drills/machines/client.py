@@ -5,6 +5,8 @@ import json
 import ssl
 from typing import Any
 
+from testbed.network import create_socket
+
 from .machine import Machine
 
 TIMEOUT_S = 6
@@ -33,7 +35,7 @@ def request(machine: Machine, port: int, identity: str, path: str, body: object)
 
     try:
         context.load_cert_chain(machine.folder / f"pki/{identity}.crt", machine.folder / f"pki/{identity}.key")
-        with context.wrap_socket(machine.port.new_socket()) as stream:
+        with context.wrap_socket(create_socket(machine.host.init)) as stream:
             stream.settimeout(TIMEOUT_S)
             stream.connect(("127.0.0.1", port))
             connection = http.client.HTTPConnection("127.0.0.1", port)

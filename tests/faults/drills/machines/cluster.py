@@ -53,12 +53,12 @@ class Cluster:
         return f"{self.network}.{next(self.host_numbers)}"
 
     def publish_address(self, machine: Machine) -> None:
-        self.hosts |= {machine.port.address: machine, machine.host_name: machine}
-        lines = [f"{each.port.address} {each.host_name}\n" for each in self.machines.values()]
+        self.hosts |= {machine.host.address: machine, machine.host_name: machine}
+        lines = [f"{each.host.address} {each.host_name}\n" for each in self.machines.values()]
         (self.root / "hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
 
     def advertised(self, machine: Machine) -> str:
-        return machine.host_name if "by-name" in self.options else machine.port.address
+        return machine.host_name if "by-name" in self.options else machine.host.address
 
     def backup_flags(self) -> list[str]:
         if "backup" not in self.options:
@@ -71,7 +71,7 @@ class Cluster:
 
     def working(self) -> list[Machine]:
         """The members that have no reason not to serve."""
-        running = [each for each in self.members() if each.is_running() and each.port.is_plugged]
+        running = [each for each in self.members() if each.is_running() and each.host.is_plugged]
         running = [each for each in running if not each.has_ended_by_itself()]
         return [each for each in running if not (each.is_damaged or each.is_misplaced or each.has_wrong_clock())]
 

@@ -4,7 +4,6 @@ import re
 
 from . import client, laws
 from .cluster import Cluster, serves
-from .hardware import run
 from .machine import Machine
 from .outcome import Broken, Law, attempts, require
 from .script import step
@@ -29,7 +28,7 @@ def write(cluster: Cluster) -> None:
 @step
 def serving(cluster: Cluster, *machines: Machine) -> None:
     """The machines, or all members, come to serve without help."""
-    started = [member for member in cluster.members() if member.process and member.port.is_plugged]
+    started = [member for member in cluster.members() if member.process and member.host.is_plugged]
     require(2 * len(started) > len(cluster.members()), "no majority was started")
 
     for machine in machines or cluster.members():
@@ -124,11 +123,11 @@ def services_avoid_network(cluster: Cluster) -> None:
 def doctor_finds_package(cluster: Cluster, machine: Machine) -> None:
     """With the member's folder at /var/lib/binnacle, `doctor` succeeds for another account in another folder."""
     serving(cluster)
-    run("mount", "-t", "tmpfs", "tmpfs", "/var/lib")
-    run("mkdir", "/var/lib/binnacle", "/var/lib/other")
-    run("mount", "--bind", machine.folder, "/var/lib/binnacle")
+    machine.host.type(f"mkdir -p /var/lib/{{binnacle,other}}; mount --bind {machine.folder} /var/lib/binnacle")
 
-    succeeds = any(machine.type("doctor", variables={"HOME": "/var/lib/other"}).status == 0 for _ in attempts(1))
-    run("umount", "--recursive", "/var/lib")
+    succeeds = any(
+        machine.type("doctor", variables={"HOME": "/var/lib/other"}).status == 0 for _ in attempts(pause_s=1)
+    )
+    machine.host.type("umount /var/lib/binnacle")
     if not succeeds:
         raise Broken(Law.DOCTOR, "it does not find the folder of the package")

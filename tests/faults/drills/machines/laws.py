@@ -63,7 +63,7 @@ def certain_defect(cluster: Cluster) -> str | None:
             return f"{machine} does not run"
         if machine.history is not History.SHARED:
             return f"{machine} runs another cluster"
-        if len(members) > 1 and not machine.port.is_plugged:
+        if len(members) > 1 and not machine.host.is_plugged:
             return f"{machine} is cut off"
     return None
 

@@ -10,7 +10,12 @@ import threading
 import time
 from pathlib import Path
 
-from .hardware import Disk, Port, run
+from testbed.clusters import READY
+from testbed.disks import Disk
+from testbed.machine import Machine as Host
+from testbed.network import BRIDGE
+from testbed.processes import Process, Word, call
+
 from .outcome import PATIENCE_S, Broken, Law, require
 
 FAKETIME = Path(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1")
@@ -45,15 +50,16 @@ class Machine:
     def __init__(self, root: Path, logs: Path, label: str, address: str, program: Path) -> None:
         self.label = label
         self.program = program
-        self.port = Port(root, label, address)
-        self.disk = Disk(root / label)
+        self.host = Host(label, root, logs, BRIDGE, f"{address}/24")
+        self.host.share_hosts_file()
+        self.disk = Disk(self.host.home)
         self.folder = self.disk.path / "binnacle-data"
         self.clock = root / f"{label}.clock"
         self.right_offset = "+0"
         self.log = logs / f"{label}.log"
         self.log.write_text("")
 
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
         self.output_offset = 0
         # Held while `process` is replaced, by a step or by the supervisor.
         self.process_lock = threading.Lock()
@@ -85,7 +91,7 @@ class Machine:
 
     def is_running(self) -> bool:
         process = self.process
-        return process is not None and process.poll() is None
+        return process is not None and process.is_running()
 
     def has_ended_by_itself(self) -> bool:
         """Also true while the supervisor restarts it in vain."""
@@ -102,7 +108,7 @@ class Machine:
             self.kill()
 
     def is_ready(self) -> bool:
-        return self.is_running() and "Ctrl-C stops" in self.output()
+        return self.is_running() and READY in self.output()
 
     def has_wrong_clock(self) -> bool:
         return self.clock.exists() and self.clock.read_text() != self.right_offset
@@ -131,13 +137,13 @@ class Machine:
     def spawn(self, arguments: list[str]) -> None:
         with self.log.open("a") as log:
             print(f"--- {time.monotonic() - BEGAN:.1f} s: {shlex.join(arguments)}", file=log, flush=True)
-            self.output_offset = log.tell()
-            self.process = subprocess.Popen(self.command(arguments), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.process = Process(self.command(arguments), self.log)
+        self.output_offset = self.process.offset
         threading.Thread(target=self.supervise, args=[self.process, arguments], daemon=True).start()
 
-    def supervise(self, process: subprocess.Popen[bytes], arguments: list[str]) -> None:
+    def supervise(self, process: Process, arguments: list[str]) -> None:
         """Restarts a member that exits, as systemd does, unless a step has stopped it."""
-        while process.poll() is None:
+        while process.is_running():
             time.sleep(0.2)
         time.sleep(RESTART_PAUSE_S)
         with self.process_lock:
@@ -147,30 +153,28 @@ class Machine:
                 self.spawn(arguments)
                 self.restarts += 1
 
-    def take_process(self) -> subprocess.Popen[bytes] | None:
+    def take_process(self) -> Process | None:
         with self.process_lock:
             process, self.process = self.process, None
         return process
 
     def stop(self) -> None:
         if process := self.take_process():
-            process.terminate()
             try:
-                process.wait(PATIENCE_S)
+                process.stop(limit_s=PATIENCE_S)
             except subprocess.TimeoutExpired:
                 raise Broken(Law.COMMANDS, f"{self} does not end on SIGTERM") from None
 
     def kill(self) -> None:
         if process := self.take_process():
             process.kill()
-            process.wait()
 
     def delete(self, path: Path) -> None:
         """Deletes the folder, or a part of it."""
         self.stop_restarting()
         require(not self.is_running(), f"{self} still runs")
         require(path.resolve().is_relative_to(self.folder.resolve()), f"{path} is outside of the folder")
-        run("rm", "-rf", path)
+        call("rm", "-rf", path)
         self.disk.sync()
         self.forget_data()
 
@@ -186,7 +190,7 @@ class Machine:
         if arguments[0] == "recover" or arguments[:2] == ("member", "reset"):
             self.stop_restarting()
 
-        command = ["timeout", "--kill-after=5", str(limit_s), *self.command(list(arguments), **(variables or {}))]
+        command = self.command(list(arguments), "timeout", "--kill-after=5", str(limit_s), **(variables or {}))
         keyboard, terminal = os.openpty()
         os.write(keyboard, f"{answer}\n".encode())
 
@@ -207,7 +211,7 @@ class Machine:
             raise Broken(Law.COMMANDS, f"`binnacle {shlex.join(arguments)}` fails on {self}: {typed.output}")
         return typed.output
 
-    def command(self, arguments: list[str], **variables: str) -> list[str]:
+    def command(self, arguments: list[str], *wrapper: str, **variables: str) -> list[Word]:
         variables = {"HOME": str(self.disk.path), "PATH": str(self.program.parent), **variables}
         if self.clock.exists():
             variables |= {
@@ -218,4 +222,4 @@ class Machine:
             }
 
         assignments = [f"{name}={value}" for name, value in variables.items()]
-        return [*self.port.prefix, "env", "-i", "-C", variables["HOME"], *assignments, "binnacle", *arguments]
+        return [*self.host.prefix, *wrapper, "env", "-i", "-C", variables["HOME"], *assignments, "binnacle", *arguments]

@@ -1,14 +1,14 @@
 """Steps that happen to a machine: to its power, cable, address, clock and folder."""
 
-import os
 import shutil
 import signal
 import time
 
+from testbed.processes import call
+
 from . import client
 from .cluster import Cluster
 from .expectations import serving
-from .hardware import run
 from .machine import History, Machine
 from .outcome import attempts, require
 from .script import step
@@ -60,21 +60,21 @@ def lose(_: Cluster, *machines: Machine) -> None:
 def unplug(_: Cluster, *machines: Machine) -> None:
     """The switch drops the machines' packets."""
     for machine in machines:
-        machine.port.set_plugged(False)
+        machine.host.set_plugged(False)
 
 
 @step
 def plug(_: Cluster, *machines: Machine) -> None:
     """The link comes up."""
     for machine in machines:
-        machine.port.set_plugged(True)
+        machine.host.set_plugged(True)
 
 
 @step
 def move(cluster: Cluster, *machines: Machine) -> None:
     """The machines get new addresses, and their DNS names follow."""
     for machine in machines:
-        machine.port.set_address(cluster.new_address())
+        machine.host.set_address(cluster.new_address())
         machine.is_misplaced = "by-name" not in cluster.options
         cluster.publish_address(machine)
 
@@ -131,8 +131,8 @@ def save_folder(cluster: Cluster, machine: Machine) -> None:
     """Copies the folder of a stopped member away."""
     require(machine.folder.exists() and not machine.is_running(), f"{machine} is no stopped member")
     copy = cluster.root / f"{machine}.saved"
-    run("rm", "-rf", copy)
-    run("cp", "-a", machine.folder, copy)
+    call("rm", "-rf", copy)
+    call("cp", "-a", machine.folder, copy)
     cluster.saved[copy] = machine.held
 
 
@@ -146,7 +146,7 @@ def put_folder(cluster: Cluster, source: Machine, machine: Machine, part: str = 
         serving(cluster, *intact_others(cluster, machine))
 
     machine.delete(machine.folder / part)
-    run("cp", "-a", copy / part, machine.folder / part)
+    call("cp", "-a", copy / part, machine.folder / part)
     machine.disk.sync()
     machine.is_misplaced = source is not machine and not part
 
@@ -156,15 +156,14 @@ def snapshot_disk(cluster: Cluster, machine: Machine) -> None:
     """Pauses the machine and copies its folder, as a hypervisor does."""
     copy = cluster.root / f"{machine}.snapshot"
     cluster.saved[copy] = set(cluster.ledger)
-    run("rm", "-rf", copy)
+    call("rm", "-rf", copy)
 
     process = machine.process if machine.is_running() else None
     if process:
-        process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
-    run("cp", "-a", machine.folder, copy)
+        process.freeze()
+    call("cp", "-a", machine.folder, copy)
     if process:
-        process.send_signal(signal.SIGCONT)
+        process.thaw()
 
 
 @step
@@ -176,7 +175,7 @@ def roll_back(cluster: Cluster) -> None:
 
     for machine, copy in copies.items():
         machine.delete(machine.folder)
-        run("cp", "-a", copy, machine.folder)
+        call("cp", "-a", copy, machine.folder)
         machine.disk.sync()
     kept = set.intersection(*(cluster.saved[copy] for copy in copies.values()))
     cluster.ledger = {name: revision for name, revision in cluster.ledger.items() if name in kept}
@@ -187,7 +186,7 @@ def fill_disk(_: Cluster, machine: Machine, free_mib: str) -> None:
     """Another program leaves so many MiB free."""
     require(machine.disk.image, "there are no loop devices")
     size = shutil.disk_usage(machine.disk.path).free - (int(free_mib) << 20)
-    run("fallocate", "--length", str(size), machine.disk.path / "filler")
+    call("fallocate", "--length", str(size), machine.disk.path / "filler")
 
 
 @step

@@ -2,7 +2,7 @@
 
 import re
 
-from testbed import host, images
+from testbed import images, network, sandbox
 from testbed import machine as testbed
 
 from . import client
@@ -21,11 +21,8 @@ UNAIDED_S = 60
 class Node:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.machine = testbed.Machine(NAME, cluster.root, cluster.logs, "switch", f"{cluster.network}.200/24")
-        # Its copies of these mounts would keep the members' disks from losing power.
-        for member in cluster.machines.values():
-            self.machine.attempt(f"umount {member.disk.path}")
-        self.machine.type(f"mount --bind {cluster.root}/hosts /etc/hosts")
+        self.machine = testbed.Machine(NAME, cluster.root, cluster.logs, network.BRIDGE, f"{cluster.network}.200/24")
+        self.machine.share_hosts_file()
         self.machine.prepare_node(images.basic().archive())
 
         self.process = self.machine.start(self.invitation())
@@ -105,7 +102,7 @@ NODES: list[Node] = []
 @step
 def join_node(cluster: Cluster) -> None:
     """A machine becomes a node, and runs a pod. From then on, `heal` checks the law about nodes."""
-    missing = host.missing(testbed.NEEDED)
+    missing = sandbox.missing(testbed.NEEDED)
     require(not missing and not NODES, f"there is a node already, or this machine lacks {missing}")
     NODES.append(Node(cluster))
     NODES[0].check(may_need_advice=False)

@@ -72,7 +72,7 @@ def advertise(cluster: Cluster, machine: Machine) -> None:
 @step
 def begin_joining(cluster: Cluster, machine: Machine) -> None:
     """Like `join`, without waiting."""
-    require(not machine.is_member and machine.port.is_plugged, f"{machine} cannot join")
+    require(not machine.is_member and machine.host.is_plugged, f"{machine} cannot join")
     serving(cluster)
     invitation = insist(cluster.serving_member(), "member", "token")
 

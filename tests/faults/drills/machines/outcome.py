@@ -1,12 +1,15 @@
-"""The ways in which a drill fails, and waiting for a condition."""
+"""The ways in which a drill fails, and how long it waits."""
 
 import enum
 import os
-import time
-from collections.abc import Iterator
+from functools import partial
+
+from testbed import waiting
 
 # Only a drill that fails waits this long.
 PATIENCE_S = float(os.environ.get("DRILL_PATIENCE_S", "120"))
+# The pauses are fixed because some steps check that something never happens.
+attempts = partial(waiting.attempts, limit_s=PATIENCE_S, pause_s=0.3)
 
 
 class Law(enum.Enum):
@@ -33,12 +36,3 @@ class Invalid(Exception):
 def require(condition: object, otherwise: str) -> None:
     if not condition:
         raise Invalid(otherwise)
-
-
-def attempts(pause_s: float = 0.3, limit_s: float = PATIENCE_S) -> Iterator[None]:
-    """Yields at once, and after each pause until the time is over."""
-    deadline = time.monotonic() + limit_s
-    yield
-    while time.monotonic() < deadline:
-        time.sleep(pause_s)
-        yield

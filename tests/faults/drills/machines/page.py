@@ -8,11 +8,11 @@ import shlex
 
 from guide_sections import read_blocks
 from pages import missing_line
+from testbed.processes import call
 
 from .advice import record_effect, type_command
 from .cluster import Cluster
 from .expectations import serving
-from .hardware import run
 from .machine import Machine, note
 from .operations import insist, type_invitation
 from .outcome import Broken, Law, require
@@ -68,7 +68,7 @@ def type_on(cluster: Cluster, machine: Machine, words: list[str]) -> str:
             record_effect(cluster, machine, machine, arguments, output)
         case ["find", "binnacle-data/pki", *_]:
             note(f"  {machine}$ {shlex.join(words)}")
-            run("env", "-C", machine.disk.path, *words)
+            call("env", "-C", machine.disk.path, *words)
         case _:
             raise Broken(Law.COMMANDS, f"the operator cannot type `{shlex.join(words)}`")
     return output

@@ -2,9 +2,10 @@
 
 import re
 
+from testbed.processes import call
+
 from .cluster import Cluster
 from .expectations import serving
-from .hardware import run
 from .machine import History, Machine
 from .mishaps import intact_others
 from .operations import configure, insist
@@ -72,8 +73,8 @@ def snapshot(cluster: Cluster, machine: Machine) -> None:
     keys = machine.folder / "pki/store"
     access = [f"--cacert={keys}/ca.crt", f"--cert={keys}/member.crt", f"--key={keys}/member.key"]
     insist(machine, "ctl", "--endpoints=https://127.0.0.1:2379", *access, "snapshot", "save", str(file))
-    run("rm", "-rf", cluster.root / "pki")
-    run("cp", "-a", machine.folder / "pki", cluster.root / "pki")
+    call("rm", "-rf", cluster.root / "pki")
+    call("cp", "-a", machine.folder / "pki", cluster.root / "pki")
 
 
 @step
@@ -119,7 +120,7 @@ def restore_snapshot(cluster: Cluster, machine: Machine) -> None:
     machine.delete(machine.folder)
 
     machine.succeed("store", "restore", str(file), f"--data-dir={machine.folder}/data")
-    run("cp", "-a", cluster.root / "pki", machine.folder / "pki")
+    call("cp", "-a", cluster.root / "pki", machine.folder / "pki")
     machine.disk.sync()
     start_restored(cluster, machine, cluster.saved[file])
 

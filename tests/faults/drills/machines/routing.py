@@ -1,6 +1,6 @@
 """Steps about which member gets the requests of nodes and pods."""
 
-import subprocess
+from testbed.processes import Process
 
 from . import client
 from .cluster import Cluster
@@ -21,8 +21,7 @@ def start_proxy(cluster: Cluster, machine: Machine) -> None:
 
     servers = ",".join(f"https://{cluster.advertised(member)}:6443" for member in cluster.members())
     command = machine.command(["node", "proxy", f"--members={servers}", f"--ca-file={keys}/ca.crt"])
-    with machine.log.open("a") as log:
-        machine.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    machine.process = Process(command, machine.log)
 
 
 def write_through_proxy(machine: Machine) -> bool:

@@ -1,21 +1,17 @@
-"""Runs one script in new namespaces, in which this module is process 1."""
+"""Runs one script in a sandbox."""
 
-import contextlib
 import dataclasses
 import json
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
-from testbed import host
+from testbed import disks, network, sandbox
 
-from . import hardware, laws, page, routing, script  # noqa: F401 - `page` and `routing` register steps
+from . import laws, page, routing, script  # noqa: F401 - `page` and `routing` register steps
 from .cluster import Cluster
 from .machine import note
 from .outcome import Broken, Invalid
-
-ISOLATED = ["setpriv", "--pdeathsig=KILL", "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 
 @dataclasses.dataclass
@@ -34,12 +30,8 @@ def run(text: str, folder: Path, new: Path, old: Path | None) -> Result:
     (folder / "script.drill").write_text(text)
     paths = [path.resolve() for path in (folder, new, old) if path]
 
-    with (
-        tempfile.TemporaryDirectory(prefix="drill-") as root,
-        host.control_groups(Path(root)) if "join-node" in text else contextlib.nullcontext(),
-        (folder / "transcript").open("w") as transcript,
-    ):
-        command = [*ISOLATED, sys.executable, "-B", "-m", "machines.runner", root, *map(str, paths)]
+    with (folder / "transcript").open("w") as transcript:
+        command = [*sandbox.PREFIX, sys.executable, "-B", "-m", "machines.runner", *paths]
         ended = subprocess.run(
             command, cwd=Path(__file__).parents[1], stdout=transcript, stderr=transcript, check=False
         )
@@ -50,7 +42,8 @@ def run(text: str, folder: Path, new: Path, old: Path | None) -> Result:
 
 
 def run_inside(root: Path, folder: Path, *programs: Path) -> None:
-    hardware.prepare(root)
+    disks.keep_in_memory(root)
+    network.create_switch(root)
     cluster = Cluster(root, folder)
     for release, program in zip(("new", "old"), programs, strict=False):
         cluster.program(release).parent.mkdir()
@@ -77,4 +70,4 @@ def run_inside(root: Path, folder: Path, *programs: Path) -> None:
 
 
 if __name__ == "__main__":
-    run_inside(*map(Path, sys.argv[1:]))
+    run_inside(sandbox.enter(), *map(Path, sys.argv[1:]))

@@ -8,9 +8,11 @@ import shutil
 from dataclasses import dataclass
 
 from testbed import machine
-from testbed.host import ADDRESS, BRIDGE, Processes, call, offer
 from testbed.images import with_coredns
 from testbed.machine import NODE, Machine
+from testbed.network import ADDRESS, BRIDGE
+from testbed.processes import Processes, call
+from testbed.sandbox import offer
 
 from . import images
 

@@ -7,8 +7,9 @@ import http.server
 import pathlib
 import threading
 
-from testbed.host import ADDRESS, call
 from testbed.images import MANIFEST, Images, Layer
+from testbed.network import ADDRESS
+from testbed.processes import call
 
 PORT = 5000
 # The programs in agnhost's image that tests call, and their names on Debian.

@@ -17,7 +17,6 @@ import http.client
 import json
 import re
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -26,10 +25,14 @@ import time
 import urllib.parse
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeAlias
+
+from testbed.clusters import format_store_flags, free_port
+from testbed.processes import Process
+from testbed.waiting import wait_until
 
 # What json.loads returns.
 Json: TypeAlias = Any
@@ -283,7 +286,7 @@ def replay(url: str, arguments: argparse.Namespace) -> int:
     for name in unexpected:
         print(f"not as {KNOWN.name} says: {name}")
     print(f"answers: {total.total() - len(unexpected)} passed, {len(unexpected)} failed")
-    return int(bool(unexpected) or equal.total() < arguments.least)
+    return int(bool(unexpected) or not total or equal.total() < arguments.least)
 
 
 def record(url: str, file: Path, out: Path) -> int:
@@ -297,35 +300,24 @@ def record(url: str, file: Path, out: Path) -> int:
     return 0
 
 
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
+def wait_until_ready(url: str, process: Process) -> None:
+    def is_ready() -> bool:
+        if not process.is_running():
+            raise SystemExit(f"the API server has exited:\n{process.output()[-2000:]}")
+        return Server(url).send(Case("", "", "GET", "/readyz"))[0].status == 200
 
-
-def wait_until_ready(url: str, process: subprocess.Popen[bytes], log: Path) -> None:
-    server = Server(url)
-    for _ in range(600):
-        if process.poll() is not None:
-            break
-        with suppress(http.client.HTTPException, OSError):
-            if server.send(Case("", "", "GET", "/readyz"))[0].status == 200:
-                return
-        server.connection = None
-        time.sleep(0.1)
-    raise SystemExit(f"the API server is not ready:\n{log.read_text(errors='replace')[-2000:]}")
+    wait_until("the API server is ready", is_ready, ignoring=(http.client.HTTPException, OSError))
 
 
 @contextmanager
 def fresh_server(binary: Path) -> Iterator[str]:
     """Runs the binary as `etcd` and as `kube-apiserver` on an empty directory; gives the API server's URL."""
     directory = Path(tempfile.mkdtemp(prefix="answers-"))
-    processes: list[subprocess.Popen[bytes]] = []
+    processes: list[Process] = []
 
-    def start(name: str, *flags: str) -> subprocess.Popen[bytes]:
+    def start(name: str, *flags: str) -> Process:
         (directory / name).symlink_to(binary.resolve())
-        with (directory / f"{name}.log").open("wb") as log:
-            processes.append(subprocess.Popen([directory / name, *flags], stdout=log, stderr=log, cwd=directory))
+        processes.append(Process([directory / name, *flags], directory / f"{name}.log", cwd=directory))
         return processes[-1]
 
     try:
@@ -340,11 +332,7 @@ def fresh_server(binary: Path) -> Iterator[str]:
         )  # fmt: skip
         store, peer, secure = (free_port() for _ in range(3))
         store_url, peer_url = f"http://127.0.0.1:{store}", f"http://127.0.0.1:{peer}"
-        start(
-            "etcd", "--name=m", "--data-dir=data", f"--listen-client-urls={store_url}",
-            f"--advertise-client-urls={store_url}", f"--listen-peer-urls={peer_url}",
-            f"--initial-advertise-peer-urls={peer_url}", f"--initial-cluster=m={peer_url}",
-        )  # fmt: skip
+        start("etcd", "--data-dir=data", *format_store_flags(store_url, peer_url, "m"))
         server = start(
             "kube-apiserver", f"--etcd-servers={store_url}", f"--cert-dir={certificates}", "--bind-address=127.0.0.1",
             "--advertise-address=192.0.2.10", f"--secure-port={secure}", "--token-auth-file=tokens",
@@ -353,12 +341,11 @@ def fresh_server(binary: Path) -> Iterator[str]:
             f"--service-account-key-file={key}", "--service-cluster-ip-range=10.0.0.0/24",
         )  # fmt: skip
         url = f"https://127.0.0.1:{secure}"
-        wait_until_ready(url, server, directory / "kube-apiserver.log")
+        wait_until_ready(url, server)
         yield url
     finally:
         for process in reversed(processes):
-            process.terminate()
-            process.wait()
+            process.stop()
         shutil.rmtree(directory)
 
 

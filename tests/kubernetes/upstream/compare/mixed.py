@@ -4,33 +4,24 @@ import contextlib
 import json
 import subprocess
 import tempfile
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlencode
 
-from compare.servers import ADMIN, JSON, MERGE, Request, Server, Setup, free_port
+from testbed.clusters import format_store_flags, free_port, write_kubeconfig
+from testbed.processes import Process, print_logs
+from testbed.waiting import wait_until
+
+from compare.servers import ADMIN, JSON, MERGE, Request, Server, Setup
 from compare.values import Json
 
 KEYS = {"keys": [{"name": "test", "secret": "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="}]}
 ENCRYPTED = {"secrets": "aescbc", "serviceaccounts": "aesgcm", "podtemplates": "secretbox"}
 
 
-def wait_until(what: str, is_true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 180
-    while not is_true():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.1)
-
-
-def kill(process: subprocess.Popen[bytes]) -> None:
-    process.kill()
-    process.wait()
-
-
 class ApiServer(Server):
-    def __init__(self, port: int, process: subprocess.Popen[bytes], kubeconfig: Path) -> None:
+    def __init__(self, port: int, process: Process, kubeconfig: Path) -> None:
         super().__init__(port)
         self.process, self.kubeconfig = process, kubeconfig
 
@@ -44,7 +35,7 @@ class ApiServer(Server):
         wait_until(f"{path} is served", lambda: self.send(Request("GET", path)).ok)
 
 
-class Testbed:
+class Servers:
     def __init__(self, work: Path, stack: contextlib.ExitStack) -> None:
         self.work, self.stack = work, stack
         self.store_url, self.peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
@@ -57,18 +48,15 @@ class Testbed:
         command = "openssl req -x509 -nodes -newkey rsa:2048 -keyout key -out crt -subj /CN=test -addext"
         subprocess.run([*command.split(), "subjectAltName=IP:127.0.0.1"], cwd=work, check=True, capture_output=True)
 
-    def start(self, binary: Path, name: str, flags: list[str]) -> subprocess.Popen[bytes]:
+    def start(self, binary: Path, name: str, flags: list[str]) -> Process:
         """`binary` is Binnacle, or a directory with the upstream binary `name`."""
         executable = (binary / name if binary.is_dir() else binary).absolute()
-        with (self.work / f"{name}.log").open("a") as log:
-            process = subprocess.Popen([name, *flags], executable=executable, cwd=self.work, stdout=log, stderr=log)
-        self.stack.callback(kill, process)
+        process = Process([name, *flags], self.work / f"{name}.log", executable=executable, cwd=self.work)
+        self.stack.callback(process.kill)
         return process
 
-    def start_store(self, binary: Path) -> subprocess.Popen[bytes]:
-        flags = [f"--{name}-client-urls={self.store_url}" for name in ("listen", "advertise")]
-        flags += [f"--{name}-peer-urls={self.peer_url}" for name in ("listen", "initial-advertise")]
-        return self.start(binary, "etcd", [*flags, f"--initial-cluster=default={self.peer_url}", "--data-dir=data"])
+    def start_store(self, binary: Path) -> Process:
+        return self.start(binary, "etcd", [*format_store_flags(self.store_url, self.peer_url), "--data-dir=data"])
 
     def compact(self, revision: int) -> None:
         body = json.dumps({"revision": revision, "physical": True}).encode()
@@ -84,11 +72,7 @@ class Testbed:
         process = self.start(binary, "kube-apiserver", [*flags.split(), *Setup().arguments(), *more])
         server = ApiServer(port, process, self.work / f"{port}.kubeconfig")
         cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(self.work / "crt")}
-        entries = {"cluster": cluster, "user": {"token": ADMIN}, "context": {"cluster": "test", "user": "test"}}
-        config = {f"{kind}s": [{"name": "test", kind: entry}] for kind, entry in entries.items()}
-        server.kubeconfig.write_text(
-            json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": "test", **config})
-        )
+        write_kubeconfig(server.kubeconfig, cluster, ADMIN)
         for path in ("/readyz", "/api/v1/namespaces/default"):
             server.wait_for(path)
         return server
@@ -101,15 +85,14 @@ class Testbed:
         try:
             yield
         finally:
-            kill(process)
+            process.kill()
 
 
 @contextlib.contextmanager
-def open_testbed() -> Iterator[Testbed]:
+def open_servers() -> Iterator[Servers]:
     with tempfile.TemporaryDirectory() as work, contextlib.ExitStack() as stack:
         try:
-            yield Testbed(Path(work), stack)
+            yield Servers(Path(work), stack)
         except Exception:
-            for log in Path(work).glob("*.log"):
-                print(f"--- {log.name}\n{log.read_text()[-1500:]}")
+            print_logs(Path(work))
             raise

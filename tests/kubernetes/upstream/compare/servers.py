@@ -5,13 +5,15 @@ import http.client
 import json
 import os
 import pathlib
-import socket
 import ssl
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+
+from testbed.clusters import format_store_flags, free_port
+from testbed.processes import Process
+from testbed.waiting import attempts
 
 from compare.values import Json
 from compare.wire import described
@@ -130,18 +132,10 @@ class Server:
         return Answer(0, failure, [])
 
     def wait(self, request: Request, until: Callable[[Answer], bool], seconds: float = 60) -> Answer:
-        end = time.monotonic() + seconds
-        while not until(answer := self.send(request)):
-            if time.monotonic() > end:
-                raise TimeoutError(f"{request.url}: {answer.code} {str(answer.body)[:300]}")
-            time.sleep(0.2)
-        return answer
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+        for _ in attempts(seconds, 0.2):
+            if until(answer := self.send(request)):
+                return answer
+        raise TimeoutError(f"{request.url}: {answer.code} {str(answer.body)[:300]}")
 
 
 @contextlib.contextmanager
@@ -152,17 +146,14 @@ def running(program: pathlib.Path, arguments: list[str], work: pathlib.Path, cou
     counts.mkdir(parents=True, exist_ok=True)
     # Less time goes into collecting garbage.
     environment = {**os.environ, "GOCOVERDIR": str(counts), "GOGC": "400"}
-    log_path = work / f"{program.name}.log"
-    with log_path.open("w") as log:
-        process = subprocess.Popen([program, *arguments], stdout=log, stderr=log, cwd=work, env=environment)
+    process = Process([program, *arguments], work / f"{program.name}.log", cwd=work, env=environment)
     try:
         yield
     finally:
-        if process.poll() is not None:
-            print(f"{program.name} has ended: {log_path.read_text()[-2000:]}")
-        process.terminate()
+        if not process.is_running():
+            print(f"{program.name} has ended: {process.output()[-2000:]}")
         try:
-            process.wait(90)
+            process.stop(limit_s=90)
         except subprocess.TimeoutExpired:
             process.kill()
 
@@ -177,8 +168,7 @@ def real_server(setup: Setup, counts: pathlib.Path) -> Iterator[Server]:
         key = ["openssl", "ecparam", "-genkey", "-noout", "-name", "prime256v1", "-out", "accounts.key"]
         subprocess.run(key, check=True, cwd=work)
         store, peer, port = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}", free_port()
-        etcd = [f"--listen-client-urls={store}", f"--advertise-client-urls={store}", f"--listen-peer-urls={peer}"]
-        etcd += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}", "--unsafe-no-fsync"]
+        etcd = [*format_store_flags(store, peer), "--unsafe-no-fsync"]
         stack.enter_context(running(folder / "etcd", etcd, work, counts))
         own = [f"--etcd-servers={store}", "--cert-dir=.", "--bind-address=127.0.0.1", f"--secure-port={port}"]
         own += ["--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"]

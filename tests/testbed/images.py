@@ -18,7 +18,7 @@ MODES = {"tmp": 0o1777, "var/tmp": 0o1777, "bin/nnp": 0o6755}
 BUSYBOX = "docker.io/library/busybox:1.37"
 COREDNS = "registry.k8s.io/coredns/coredns:v1.14.2"
 PAUSE = "registry.k8s.io/pause:3.10.2"
-APPLETS = ("sh", "cat", "hostname", "httpd", "nslookup", "sleep", "timeout", "wget")
+APPLETS = ("sh", "cat", "echo", "hostname", "httpd", "id", "ls", "nslookup", "sleep", "tar", "timeout", "wget")
 
 Descriptor = dict[str, object]
 
@@ -102,11 +102,14 @@ def with_coredns(name: str = COREDNS) -> Images:
     return images
 
 
+def build_busybox() -> Layer:
+    return Layer({}, {f"bin/{name}": "busybox" for name in APPLETS}, ["tmp"]).program("bin/busybox", "busybox")
+
+
 def basic(pause: str = PAUSE, coredns: str = COREDNS) -> Images:
     """What a node needs, and busybox, which also stands in for the sandbox."""
     images = with_coredns(coredns)
-    applets = {f"bin/{name}": "busybox" for name in APPLETS}
-    busybox = [images.layer(Layer({}, applets, ["tmp"]).program("bin/busybox", "busybox"))]
+    busybox = [images.layer(build_busybox())]
     images.image(BUSYBOX, busybox, Cmd=["sh"])
     images.image(pause, busybox, Entrypoint=["sleep", "inf"])
     return images

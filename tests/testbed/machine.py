@@ -1,6 +1,6 @@
-"""A machine that can be a node: processes, network, host name, /etc, /opt, /run, /var/lib and /var/log of its own.
+"""A test host, with its own processes, network, host name and copy-on-write root filesystem.
 
-It shares the kernel, so it gets drop-ins that keep kubelet, kube-proxy and containerd from settings of the host.
+It shares the kernel, so it gets drop-ins that keep kubelet, kube-proxy and containerd from global settings.
 """
 
 import json
@@ -11,47 +11,34 @@ import signal
 import subprocess
 import uuid
 
-from .host import KUBELET_SETTINGS, Word, call, groups_of, make_group, wait_until
+from .cgroups import groups_of, make_group
+from .processes import Process, Word, call, list_children
+from .sandbox import HERE
+from .waiting import wait_until
 
 NODE = "/var/lib/binnacle-node"
 NEEDED = ["kubelet", "kube-proxy", "containerd", "ctr", "runc", "iptables", "coredns", "busybox", "ldd"]
 NAMESPACES = ["--mount", "--net", "--uts", "--ipc", "--pid"]
 COMMAND_TIME_MAX_S = 180
+# A kubelet sets these for the whole kernel unless it finds them so.
+KUBELET_SETTINGS = {
+    "vm/overcommit_memory": 1,
+    "vm/panic_on_oom": 0,
+    "kernel/panic": 10,
+    "kernel/panic_on_oops": 1,
+    "kernel/keys/root_maxkeys": 1_000_000,
+    "kernel/keys/root_maxbytes": 25_000_000,
+}
 # A machine may forbid root to protect processes from the kernel's lack of memory.
 CONTAINERD_SETTINGS = '[plugins."io.containerd.grpc.v1.cri"]\nrestrict_oom_score_adj = true\n'
 
 
-class Process:
-    """A command that goes on."""
-
-    def __init__(self, command: list[Word], log: pathlib.Path) -> None:
-        self.log = log
-        with log.open("ab") as output:
-            self.offset = output.tell()
-            self.entry = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-
-    def output(self) -> str:
-        return self.log.read_bytes()[self.offset :].decode(errors="replace")
-
-    def is_running(self) -> bool:
-        return self.entry.poll() is None
-
-    def wait_for(self, text: str) -> None:
-        wait_until(f"{self.log} has {text!r}", lambda: text in self.output() or not self.is_running())
-        if text not in self.output():
-            raise RuntimeError(f"{self.log} lacks {text!r}, and its process has ended:\n{self.output()}")
-
-    def stop(self, by: signal.Signals = signal.SIGTERM) -> None:
-        if self.is_running():
-            os.kill(child_of(self.entry.pid), by)
-        self.entry.wait(COMMAND_TIME_MAX_S)
-
-
 class Machine:
     def __init__(self, name: str, work: pathlib.Path, logs: pathlib.Path, switch: str, *addresses: str) -> None:
-        """`work` has control groups of its name. The addresses have a prefix length."""
+        """The host shares `work` and `logs` with the sandbox. The addresses have a prefix length."""
         self.name = name
         self.folder = work / name
+        self.home = self.folder / "home"
         self.logs = logs
         self.switch = switch
         self.addresses = addresses
@@ -59,33 +46,27 @@ class Machine:
         self.cable = f"to-{name}"
         self.group = f"/{work.name}/{name}"
 
-        for path in ("var/lib", "var/log", "home", "etc", "etc.work", "opt", "opt.work", "sys"):
+        for path in ("var/lib", "var/log", "home"):
             (self.folder / path).mkdir(parents=True)
         for group in groups_of(work):
             make_group(group / name)
         self.boot()
 
     def boot(self) -> None:
-        # The shell reaps orphans, as an init does.
-        init = ["sh", "-c", "while sleep 1000 & do wait; done"]
-        unshare = ["unshare", *NAMESPACES, "--fork", "--kill-child", "--mount-proc"]
-        self.power = subprocess.Popen([*unshare, *init], stderr=subprocess.DEVNULL)
+        unshare = ["unshare", *NAMESPACES, "--fork", "--kill-child", "--mount-proc", "--propagation=slave"]
+        command: list[Word] = [*unshare, HERE / "boot", self.folder, self.logs.resolve(), self.folder.parent]
+        booting = Process(command, self.folder.with_name(f"{self.name}.boot"))
+        booting.wait_for("ready\n")
+        self.power = booting.entry
         self.init = child_of(self.power.pid)
-        wait_until(f"{self.name} has booted", lambda: pathlib.Path(f"/proc/{self.init}/comm").read_text() == "sh\n")
-        self.prefix: list[Word] = ["nsenter", f"--target={self.init}", *NAMESPACES, "env", "-C", self.folder / "home"]
+        self.prefix: list[Word] = ["nsenter", f"--target={self.init}", *NAMESPACES, "env", "-uTMPDIR", "-C", self.home]
 
-        lines = [f"hostname {self.name}", "mount --make-rshared /", "mount -t tmpfs tmpfs /run"]
-        lines += [f"mount --bind ../{path} /{path}" for path in ("var/lib", "var/log")]
-        for path in ("etc", "opt"):
-            own = self.folder / path
-            lines.append(f"mount -t overlay overlay -o lowerdir=/{path},upperdir={own},workdir={own}.work /{path}")
-        # In place of the host's name servers, which no machine reaches.
-        lines.append("rm -f /etc/resolv.conf && touch /etc/resolv.conf")
-
+        # No host reaches the real name servers.
+        lines = [f"hostname {self.name}", "rm -f /etc/resolv.conf", "touch /etc/resolv.conf", "mkdir /run/sysctl"]
         covers = {**KUBELET_SETTINGS, "kernel/random/boot_id": uuid.uuid4()}
         for setting, value in covers.items():
-            cover = self.folder / "sys" / pathlib.PurePath(setting).name
-            lines.append(f"echo {value} >{cover} && mount --bind {cover} /proc/sys/{setting}")
+            cover = f"/run/sysctl/{pathlib.PurePath(setting).name}"
+            lines.append(f"echo {value} >{cover}; mount --bind {cover} /proc/sys/{setting}")
 
         call("ip", "link", "add", self.cable, "type", "veth", "peer", "name", "eth0", "netns", str(self.init))
         lines += [f"ip address add {address} dev eth0{' nodad' * (':' in address)}" for address in self.addresses]
@@ -98,11 +79,20 @@ class Machine:
         os.kill(self.init, signal.SIGKILL)
         self.power.wait()
 
+    def set_address(self, address: str) -> None:
+        self.address, self.addresses = address, (f"{address}/24",)
+        self.type(f"ip -4 address flush dev eth0; ip address add {address}/24 dev eth0")
+
+    def share_hosts_file(self) -> None:
+        """Resolves names with the file `hosts` in the sandbox's directory."""
+        self.type(f"ln -sf {self.folder.parent}/hosts /etc/hosts")
+
     def set_plugged(self, is_plugged: bool) -> None:
+        self.is_plugged = is_plugged
         call("ip", "link", "set", self.cable, "up", *(["master", self.switch] if is_plugged else ["nomaster"]))
 
     def file(self, path: str) -> pathlib.Path:
-        """Where the host sees a file below /var/lib or /var/log."""
+        """Locates a file in the host's layer. Change it from outside only below /var/lib, /var/log or /home."""
         return self.folder / path.lstrip("/")
 
     def write(self, path: str, content: bytes | str) -> None:
@@ -150,7 +140,7 @@ class Machine:
 
 
 def kube_proxy_settings() -> dict[str, object]:
-    """Zero leaves the settings of the host as they are."""
+    """Zero leaves the global settings as they are."""
     return {
         "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
         "oomScoreAdj": 0,
@@ -158,6 +148,5 @@ def kube_proxy_settings() -> dict[str, object]:
 
 
 def child_of(pid: int) -> int:
-    children = pathlib.Path(f"/proc/{pid}/task/{pid}/children")
-    wait_until(f"process {pid} has a child", lambda: bool(children.read_text()))
-    return int(children.read_text().split()[0])
+    wait_until(f"process {pid} has a child", lambda: list_children(pid))
+    return list_children(pid)[0]

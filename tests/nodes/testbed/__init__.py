@@ -1,1 +1,0 @@
-"""Machines for real nodes, made of namespaces of this one."""
