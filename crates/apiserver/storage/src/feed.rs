@@ -199,6 +199,8 @@ impl Feed {
             }
             match ended {
                 Ended::Shutdown => return,
+                // A store in the same process stops right after this server.
+                Ended::Broken(_) if shutdown.is_cancelled() => return,
                 Ended::Stale(reason) => {
                     tracing::warn!(revision = before, reason, "relisting all objects");
                     stale = true;

@@ -130,7 +130,10 @@ pub(crate) fn serve(
         stop,
     });
     for listener in listeners {
-        server.tasks.spawn_until("client port", &server.stop, accept(server.clone(), listener));
+        let accepting = server.stop.clone().run_until_cancelled_owned(accept(server.clone(), listener));
+        server.tasks.spawn_until("client port", &server.stop, async move {
+            accepting.await;
+        });
     }
 }
 
