@@ -33,7 +33,7 @@ pub enum Consent {
     Given,
     /// The function puts a question to the user.
     Ask(fn(&str) -> bool),
-    /// There is no terminal. The revert proceeds unless it would delete what the command names.
+    /// There is no terminal. The revert proceeds unless it would delete the named workload, namespace or release.
     Unattended,
 }
 

@@ -241,6 +241,15 @@ fn check_moment(scope: &Scope, window: &Window, to: Moment) -> Result<Option<Str
                 to.revision
             );
         }
+        // Scripts undo the creation of an object this way. For a workload, users expect a rollback instead.
+        let may_mean_rollback = kinds::has_rollouts(&scope.resource)
+            || later().any(|(_, object)| (1..=meta::of(object).generation()).contains(&to.revision));
+        if matches!(scope.subject, Subject::Named(_))
+            && !may_mean_rollback
+            && !kinds::holds_data(&scope.resource)
+        {
+            return Ok(None);
+        }
         let contents = if kinds::holds_data(&scope.resource) { "its objects" } else { "it" };
         let warning = format!("{subject} did not exist at that time, so the revert would delete {contents}");
         return Ok(Some(warning).filter(|_| !kinds::is_storage(&scope.resource)));
