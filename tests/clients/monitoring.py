@@ -113,7 +113,8 @@ def main() -> None:
     Path("up.yaml").write_text(CONFIG)
     start_control_plane(binnacle, Path("data"), "--nodes=1", "--config=up.yaml", "--status-page=off")
     configure_prometheus()
-    subprocess.Popen([prometheus, "--web.listen-address=127.0.0.1:9090", "--log.level=error"])
+    flags = ["--web.listen-address=127.0.0.1:9090", "--log.level=error", "--storage.tsdb.path=series"]
+    subprocess.Popen([prometheus, *flags])
     use_cluster()
 
     missing = QUERIES
