@@ -7,14 +7,14 @@ lint_python() {
   local typed=(
     bench scripts/book_preprocessor.py tests/testbed tests/nodes tests/releases/commands
     tests/kubernetes/{conformance,forecasts,upstream} tests/faults/{drills,limits,past}
-    tests/clients/{book,browser,guide_sections,monitoring,operator_guides,pages,pod_lives,recipes,reference}.py
-    tests/clients/connections/{rig,*.py} tests/clients/runbooks
+    tests/clients/*.py tests/clients/connections/{rig,*.py} tests/clients/runbooks
   )
   local untyped=(tests/clients/python/{suite,transports}.py tests/clients/stacks tests/clients/connections/clients)
   ruff format --no-cache --line-length 120 --check "${typed[@]}" "${untyped[@]}"
   ruff check --no-cache --line-length 120 --extend-select ANN,B,UP --ignore ANN401 "${typed[@]}"
   ruff check --no-cache --line-length 120 --ignore BLE001 "${untyped[@]}"
-  mypy --strict --cache-dir /dev/null "${typed[@]}"
+  # Suites import the test bed through symlinks, which mypy would take for duplicates.
+  mypy --strict --exclude '(?<!tests)/testbed/' --cache-dir /dev/null "${typed[@]}"
 }
 
 lint_go() {

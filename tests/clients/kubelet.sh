@@ -144,6 +144,8 @@ grep "system:node:$node" cluster/audit.log >calls || fail "the audit log has no 
 # It asks for its own objects before it makes them, and for pods that have just been deleted. On a busy machine it sends
 # again what has been made already.
 expected='"verb":"get".*("code":404|"resource":"pods".*no relationship found)|"verb":"create".*"code":409'
+# An Event from before the kubelet had its certificate was never stored, so a repetition patches it in vain.
+expected+='|"verb":"patch".*"resource":"events".*"code":404'
 if grep -E '"code":[45][0-9][0-9]' calls | grep -vE "$expected" >refused; then
   cut -c1-900 refused >&2
   fail "calls were refused"

@@ -6,15 +6,12 @@ import concurrent.futures
 import dataclasses
 import pathlib
 import shutil
-import sys
 import textwrap
 import tomllib
 from collections.abc import Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
-
 from command_differences import Correction, apply_corrections, compare_step
-from command_flags import UNKNOWN_FLAG, build_flag_steps, check_coverage
+from command_flags import build_flag_steps, check_coverage
 from command_mutations import MUTATIONS, check_exception_rules, check_mutation
 from command_session import run_scenario
 from command_steps import Step, format_steps, parse_steps
@@ -22,7 +19,6 @@ from testbed import checks
 
 HERE = pathlib.Path(__file__).resolve().parent
 PROGRAMS = ["kubectl", "helm", "jq", "curl", "openssl", "ip", "ss"]
-SLOW_SCENARIOS = {"local-cluster", "members", "rotate"}
 
 # The name of a check, and its problems.
 Check = tuple[str, list[str]]
@@ -32,21 +28,12 @@ def read_scenarios(directory: pathlib.Path) -> dict[str, list[Step]]:
     return {path.stem: parse_steps(path.read_text()) for path in sorted(directory.glob("*.txt"))}
 
 
-def select_quick_steps(recordings: dict[str, list[Step]]) -> dict[str, list[Step]]:
-    return {
-        name: [step for step in steps if not step.command.endswith(("# slow", f"{UNKNOWN_FLAG} --help"))]
-        for name, steps in recordings.items()
-        if name not in SLOW_SCENARIOS
-    }
-
-
 @dataclasses.dataclass
 class Runner:
     binary: pathlib.Path
     only: list[str]
     jobs: int
     verbose: bool
-    quick: bool
 
     def run(self, scenarios: dict[str, list[Step]]) -> Iterator[tuple[str, list[Step]]]:
         names = [name for name in scenarios if name in self.only or not self.only]
@@ -78,8 +65,6 @@ class Runner:
         if corrected:
             corrections = [Correction(**entry) for entry in exceptions.get("correction", [])]
             yield f"{release}: corrections", apply_corrections(recordings, corrections)
-        if self.quick:
-            recordings = select_quick_steps(recordings)
         for name, steps in self.run(recordings):
             for expected, actual in zip(recordings[name], steps, strict=False):
                 problems = compare_step(expected, actual)
@@ -117,7 +102,6 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--record", metavar="COMMIT", help="record the binary as this release")
     mode.add_argument("--verify", metavar="COMMIT", help="replay this release without its corrections")
-    mode.add_argument("--quick", action="store_true", help="leave out the slow scenarios and steps")
     parser.add_argument("--only", nargs="+", default=[], choices=sorted(names), help="run only these scenarios")
     parser.add_argument("--jobs", type=int, default=4, help="how many scenarios run at once")
     parser.add_argument("--verbose", action="store_true", help="print each step with its whole output")
@@ -126,7 +110,7 @@ def main() -> None:
     if missing := [name for name in [str(binary), *PROGRAMS] if not shutil.which(name)]:
         parser.error(f"not found: {', '.join(missing)}")
 
-    runner = Runner(binary, options.only, options.jobs, options.verbose, options.quick)
+    runner = Runner(binary, options.only, options.jobs, options.verbose)
     for name, problems in run_checks(runner, options.record, options.verify):
         if problems:
             print(f"FAILED {name}", *(textwrap.indent(problem, "  ") for problem in problems), sep="\n", flush=True)

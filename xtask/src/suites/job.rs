@@ -10,7 +10,7 @@ use std::{env, iter};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::table::{Job, Table, Tier};
+use super::table::{Job, Queue, Table, Tier};
 
 /// The time limits of a command, if its suite sets none.
 const CI_MINUTES: f64 = 40.0;
@@ -66,7 +66,8 @@ impl Runner<'_> {
         // However the runner ends, `timeout` gets a signal and passes it on to its process group.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig=TERM", "timeout", "--kill-after=30", &format!("{minutes}m")]);
-        if job.cpus == 0.0 {
+        // Suites wait for installations, so those keep the usual priority.
+        if job.cpus == 0.0 && job.queue != Some(Queue::Install) {
             command.args(["nice", "--adjustment=19"]);
         }
         if !job.downloads {

@@ -233,7 +233,8 @@ QUICK: list[tuple[str, list[str], Scenario]] = [
     ("URL of 70 kB", API, partial(get, "/version?" + "x" * 70_000, [])),
     ("write", ALL, post),
     ("chunked write", ALL, partial(post, chunked=True)),
-    ("write of 4 MB", API, partial(post, size_bytes=4_000_000)),
+    # Closer to the limit, one large read may leave a rest that is small enough to discard.
+    ("write of 6 MB", API, partial(post, size_bytes=6_000_000)),
     ("write with an expired token", API, partial(post, token="expired")),
     ("forbidden write", API, partial(post, token="user")),
     ("write to an unknown path", ALL, partial(post, path=UNKNOWN)),
