@@ -152,6 +152,10 @@ impl Proposer {
         Prepared { id, payload, claim }: Prepared,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
+        if claim.as_ref().is_some_and(|claim| claim.is_throttled) {
+            // Boxed, so that this rare wait does not enlarge the future of every proposal.
+            Box::pin(self.storage.space.throttle_put()).await;
+        }
         let result = self.propose_encoded(id, payload, deadline).await;
         drop(claim);
         if result.is_err() {

@@ -3,6 +3,7 @@
 //!
 //! | if less is free than | the member |
 //! |---|---|
+//! | the next row plus another reserve | delays puts while it compacts or defragments |
 //! | the reserve, plus what a deletion of all keys writes | refuses puts and new leases |
 //! | half of the reserve | gives up a copy of the state file, or a snapshot that it receives |
 //! | a quarter of the reserve | takes no entries from the leader; as the leader, it hands over |
@@ -29,6 +30,8 @@ pub(crate) const STATE_FILE_FACTOR: u64 = 2;
 pub(crate) const ENTRY_FACTOR: u64 = STATE_FILE_FACTOR + 1;
 /// Space that a defragmentation has freed is measured within this time.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
+/// A put waits at most this long for a compaction or a defragmentation.
+const THROTTLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// After a snapshot that did not fit, the member refuses the next ones for so long, and reports it for longer.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 const SNAPSHOT_REPORT_TIME: Duration = Duration::from_secs(300);
@@ -47,6 +50,8 @@ pub struct DiskSpace {
     pub lacks_room_for_snapshot: bool,
     pub(crate) reserve_bytes: u64,
     pub(crate) level: Level,
+    /// Space is short, and a compaction or a defragmentation is about to free some.
+    pub(crate) throttles_puts: bool,
     /// `Space::finished_bytes` before this measurement.
     pub(crate) seen_bytes: u64,
 }
@@ -80,6 +85,7 @@ pub(crate) struct Space {
 pub(crate) struct Claim {
     space: Arc<Space>,
     size_bytes: u64,
+    pub(crate) is_throttled: bool,
 }
 
 impl DiskSpace {
@@ -142,12 +148,18 @@ impl Space {
         }
 
         self.admitted_bytes.fetch_add(size_bytes, Relaxed);
-        Some(Claim { space: self.clone(), size_bytes })
+        Some(Claim { space: self.clone(), size_bytes, is_throttled: last.throttles_puts })
     }
 
     /// Waits briefly until a measurement has found the space that was just freed.
     pub(crate) async fn wait_for_room(&self) {
         let _is_enough = timeout(ROOM_TIMEOUT, self.watch().wait_for(|space| !space.is_low())).await.is_ok();
+    }
+
+    /// Keeps a fast writer from filling the disk before the member has freed what that writer has already compacted.
+    pub(crate) async fn throttle_put(&self) {
+        let _has_ended =
+            timeout(THROTTLE_TIMEOUT, self.watch().wait_for(|space| !space.throttles_puts)).await.is_ok();
     }
 
     pub(crate) fn note_snapshot(&self, fitted: bool) {

@@ -29,7 +29,7 @@ pub(crate) async fn run(
             storage.space.publish(space);
 
             sleep(BUSY_INTERVAL).await;
-            if !space.is_low() {
+            if !space.is_low() && !space.throttles_puts {
                 let _is_busy = timeout(IDLE_INTERVAL, applied.changed()).await;
             }
         }
@@ -47,6 +47,7 @@ async fn measure(environment: &Environment, storage: &Storage, log_dir: PathBuf)
     let deletion_bytes = storage.state.with_core(|core| core.store.overhead_bytes());
 
     let is_defragmenting = storage.flusher.has_second_file.load(Relaxed);
+    let is_freeing = is_defragmenting || storage.state.with_core(|core| core.store.compaction_pending());
     let file = storage.state.with_core(|core| core.file.clone());
     let disk = environment.disk.clone();
     let asking = move || (file.file_system(), FileSystem::of(&*disk, &log_dir), file.size_on_disk_bytes());
@@ -79,6 +80,7 @@ async fn measure(environment: &Environment, storage: &Storage, log_dir: PathBuf)
             lacks_room_for_snapshot: storage.space.lacks_room_for_snapshot(),
             reserve_bytes,
             level,
+            throttles_puts: is_freeing && free_bytes < needed_bytes + reserve_bytes,
             seen_bytes,
         })
     });
