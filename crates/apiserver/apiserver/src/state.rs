@@ -134,6 +134,12 @@ impl ApiServer {
         webhooks.is_copy() || route.is_some() || webhooks.skips(client_config).is_some()
     }
 
+    /// The local program to which a webhook is routed.
+    #[doc(hidden)]
+    pub fn find_webhook_route(&self, client_config: &Value) -> Option<SocketAddr> {
+        self.cacher().webhooks().find_routed_address(client_config)
+    }
+
     /// Connects to a webhook as admission does, which verifies its certificate. There is no deadline.
     #[doc(hidden)]
     pub async fn probe_webhook(&self, client_config: &Value) -> Result<(), String> {

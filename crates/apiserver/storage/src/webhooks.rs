@@ -4,6 +4,7 @@
 //! Not here: the format of routes (crates/api/rehearsal), the call (crates/base/outbound).
 
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use apiconfig::Egress;
@@ -101,6 +102,15 @@ impl Webhooks {
 
     pub fn route(&self, service: &Service) -> Option<Route> {
         self.route_at(&routes::key(&service.namespace, &service.name))
+    }
+
+    /// The local program to which the webhook with this `clientConfig` is routed.
+    #[doc(hidden)]
+    pub fn find_routed_address(&self, client_config: &Value) -> Option<SocketAddr> {
+        match self.route(&Service::of_client_config(client_config)?)? {
+            Route::To { address, .. } => Some(address),
+            _ => None,
+        }
     }
 
     fn route_at(&self, key: &str) -> Option<Route> {

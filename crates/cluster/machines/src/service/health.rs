@@ -182,7 +182,8 @@ async fn webhooks(client: &Client, server: &ApiServer) -> Result<Vec<Webhook>> {
     for (configuration, object) in &configurations {
         // Both kinds say in the same fields where a webhook is.
         for webhook in ValidatingWebhookConfiguration::of(object).webhooks().iter() {
-            if server.bypasses_webhook(webhook.client_config().json()) {
+            let config = webhook.client_config().json();
+            if server.bypasses_webhook(config) && server.find_webhook_route(config).is_none() {
                 continue;
             }
             checks.push(async move {
@@ -202,15 +203,17 @@ async fn webhooks(client: &Client, server: &ApiServer) -> Result<Vec<Webhook>> {
 }
 
 async fn reach(client: &Client, server: &ApiServer, webhook: ValidatingWebhook<'_>) -> Result<()> {
-    let (host, port) = match webhook.client_config().url() {
-        Some(url) => {
+    let routed = server.find_webhook_route(webhook.client_config().json());
+    let (host, port) = match (routed, webhook.client_config().url()) {
+        (Some(address), _) => (address.ip().to_string(), address.port()),
+        (None, Some(url)) => {
             let uri: http::Uri = url.parse()?;
             (
                 uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
                 uri.port_u16().unwrap_or(443),
             )
         }
-        None => {
+        (None, None) => {
             let service = webhook.client_config().service();
             endpoint(client, service.namespace(), service.name(), service.port().unwrap_or(443)).await?
         }
