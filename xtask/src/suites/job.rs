@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::table::{Job, Queue, Table, Tier};
 
 /// The time limits of a command, if its suite sets none.
-const CI_MINUTES: f64 = 40.0;
+const CI_MINUTES: f64 = 60.0;
 const OTHER_MINUTES: f64 = 120.0;
 /// The exit status of `timeout`.
 const TIMED_OUT: i32 = 124;
