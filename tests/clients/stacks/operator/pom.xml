@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Only names the libraries of Suite.java; .ci/install copies them and runs javac. No version in the tree is open. -->
+<!-- Only names the libraries of Suite.java; tests/install.sh copies them and runs javac. No version in the tree is open. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>binnacle</groupId>
