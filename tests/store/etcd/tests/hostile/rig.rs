@@ -10,12 +10,16 @@ use h2::client::{ResponseFuture, SendRequest};
 use harness::etcd::{EtcdCluster, EtcdTls};
 use prost::Message;
 use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio_stream::StreamExt as _;
 use wire::{Client, ClientTls, Transport, etcdserverpb as pb};
 
 /// Timeout that no working request reaches.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// These tests keep a processor busy. With more at a time, a member gets too little of it to answer keepalive pings.
+static SERVERS: Semaphore = Semaphore::const_new(3);
 
 pub(crate) struct TestServer {
     pub(crate) cluster: EtcdCluster,
@@ -24,6 +28,7 @@ pub(crate) struct TestServer {
     pub(crate) authority: String,
     peak_before_kib: u64,
     background_client: BackgroundClient,
+    _turn: SemaphorePermit<'static>,
 }
 
 /// A well-behaved client that writes and reads its own key all the time.
@@ -42,6 +47,7 @@ impl TestServer {
         client_tls: Option<ClientTls>,
         flags: &[&str],
     ) -> TestServer {
+        let turn = SERVERS.acquire().await.unwrap();
         let cluster = EtcdCluster::start(1, None, tls, flags).unwrap();
         let url = cluster.client_urls[0].clone();
         let connect = || Transport::connect(std::slice::from_ref(&url), client_tls.clone(), TIMEOUT).unwrap();
@@ -55,7 +61,8 @@ impl TestServer {
         let task = tokio::spawn(run_background_client(Client::new(connect()), served.clone()));
         let background_client = BackgroundClient { served, task };
         let authority = url.split_once("://").unwrap().1.to_owned();
-        let mut server = TestServer { cluster, client, authority, peak_before_kib: 0, background_client };
+        let mut server =
+            TestServer { cluster, client, authority, peak_before_kib: 0, background_client, _turn: turn };
         server.remember_memory();
         server
     }
