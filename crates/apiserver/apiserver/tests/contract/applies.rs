@@ -74,7 +74,10 @@ async fn other_writes_own_what_they_change() {
     assert_eq!(managers(&shared), ["one Apply", "unknown Update"]);
     let patched =
         server.patch("merge", &format!("{path}?fieldManager=editor"), &json!({"data": {"k": "w"}})).await;
-    assert_eq!(managers(&patched.json()), ["editor Update", "unknown Update"]);
+    // Their order depends on whether both writes fall into the same second.
+    let mut owners = managers(&patched.json());
+    owners.sort();
+    assert_eq!(owners, ["editor Update", "unknown Update"]);
     let idle =
         server.patch("merge", &format!("{path}?fieldManager=other"), &json!({"data": {"k": "w"}})).await;
     assert_eq!(version(&idle.json()), version(&patched.json()));
