@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What `cargo xtask dist` makes, used as far as a machine without a container engine can: dist.sh PROGRAM XTASK. Packs the
 # program twice and compares the bytes; installs the Debian package into a folder; unpacks the image and runs it in a
-# chroot. Needs root, and the programs of `.ci/install deep`.
+# chroot. Needs root, and the programs of `cargo xtask deep packages --install`.
 set -euo pipefail
 source "$(dirname "$0")/../testbed/lib.sh"
 program=$(realpath "$1") xtask=$(realpath "$2")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the program for Linux on arm64, runs the README's examples with it under qemu, and packs it. Needs
-# `.ci/install deep`, and Linux 6.7, where a user namespace has its own table of interpreters.
+# `cargo xtask deep arm64 --install`, and Linux 6.7, where a user namespace has its own table of interpreters.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=aarch64-unknown-linux-gnu

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compiles the program and the library for macOS on Apple silicon, with the oldest Rust that Cargo.toml allows. It
-# does not link, which takes Apple's SDK. Needs `.ci/install deep`.
+# does not link, which takes Apple's SDK. Needs `cargo xtask deep macos --install`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="$PWD/target/clients/cross/bin:$PWD/target/clients/venv/bin:$PATH"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # usage: exports.sh COMMIT   Fails if a program that uses the crates of that release may no longer compile.
-# exports-known.txt in the release's directory lists the findings that break none. Needs `.ci/install deep`.
+# exports-known.txt in the release's directory lists the findings that break none. Needs `cargo xtask deep exports --install`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$PWD/target/exports

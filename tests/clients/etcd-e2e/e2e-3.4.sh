@@ -3,7 +3,7 @@
 #
 #   tests/clients/etcd-e2e/e2e-3.4.sh [REGEX]      all tests of the v3 API, or those whose name matches
 #
-# Needs the programs of `.ci/install deep`. Builds the suite, runs every test in a process of its own, and compares with
+# Needs the programs of `cargo xtask deep etcd-e2e --install`. Builds the suite, runs every test in a process of its own, and compares with
 # e2e-3.4.expected: a failure that is not listed there ends in status 1, and so does a listed test that passes.
 # The suite has fixed ports, so each test has its own network namespace. Two run at a time.
 set -euo pipefail
